@@ -1,7 +1,7 @@
-//! The size limits at which a node ignores something that could affect a decision.
+//! The size limits beyond which a node ignores data that could affect a decision.
 //!
-//! Reaching one raises the condition `bound_reached`. Cells have their own, `too_many_cells`. At every
-//! other limit of the cluster, a node only repeats, delays or refuses work, or drops history.
+//! Reaching one of them raises the condition `bound_reached`. Too many cells raise `too_many_cells` instead.
+//! At every other size limit of the cluster, a node only repeats, delays or refuses work, or drops history.
 
 use std::time::Duration;
 

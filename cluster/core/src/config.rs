@@ -11,31 +11,30 @@ pub use self::discovery::{
     KubernetesResource,
 };
 
-/// Settings of one member.
 #[derive(Clone)]
 pub struct ClusterConfig {
     /// The cluster's name. Nodes with another cluster name are rejected.
     pub name: String,
     /// This node's name, unique in the cluster.
     pub node_id: String,
-    /// Empty if there is none.
+    /// This node's region; empty if none is configured.
     pub region: String,
-    /// Empty if there is none.
+    /// This node's availability zone; empty if none is configured.
     pub zone: String,
-    /// The first one encrypts, all decrypt. May be empty only if every address is a loopback
-    /// address.
+    /// The cluster secrets. The first one encrypts, and all of them decrypt. The list may be empty only if
+    /// every address is a loopback address.
     pub secrets: Vec<Vec<u8>>,
-    /// Listens for gossip, over UDP and TCP.
+    /// The address on which this node listens for gossip, over UDP and TCP.
     pub gossip_bind: SocketAddr,
     /// The address at which other nodes reach `gossip_bind`; must not be unspecified.
     pub gossip_advertise: SocketAddr,
-    /// Listens for links.
+    /// The address on which this node listens for gRPC links.
     pub grpc_bind: SocketAddr,
     /// The port for links that other nodes dial, at the advertised address.
     pub grpc_port: u16,
     /// Gossip addresses of other nodes, as `host:port`. The node's own address is ignored.
     pub peers: Vec<String>,
-    /// Finds further nodes. `None`: only `peers`.
+    /// How to discover nodes besides `peers`; `None` disables discovery.
     pub discovery: Option<DiscoveryConfig>,
     /// Connects the nodes through brokers instead of by their addresses.
     pub brokers: Option<BrokerAccess>,
@@ -50,14 +49,14 @@ pub struct ClusterConfig {
     /// How limits apply while nodes are unreachable.
     pub partition: PartitionPolicy,
     pub leases: LeaseConfig,
-    /// After this time a missing member is declared dead, and its quotas go to the others. Default
-    /// 10 min.
+    /// How long a member may be missing before it is declared dead and its quotas are reassigned. Default 10
+    /// min.
     pub forget_after: Duration,
     /// The operator's own certificates. `None`: certificates derived from the secret.
     pub tls: Option<TlsFiles>,
     /// Version of this build, for display.
     pub build: String,
-    /// Tasks for leaders.
+    /// The periodic tasks that only a leader runs.
     pub tasks: Vec<Task>,
     /// Ends the process with the given reason. Called when a thread of the cluster has ended,
     /// because the node must not continue as if it were a member. Each thread calls it at most
@@ -68,9 +67,9 @@ pub struct ClusterConfig {
 /// How limits apply while nodes are unreachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PartitionPolicy {
-    /// Each node has a quota, its part of what was left. The limit holds.
+    /// Each node gets a quota: its part of what was left of the limit. The limit is not exceeded.
     Share,
-    /// Each side may use all that was left. The limit can be exceeded.
+    /// Each side of the partition may use all that was left of the limit, so the limit can be exceeded.
     #[default]
     Available,
 }
@@ -86,10 +85,10 @@ pub struct LeaseConfig {
 /// What strict limits do on a node that cannot get leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StrictFallback {
-    /// Requests are refused once the open leases are used. The limit holds.
+    /// Requests are refused once the node's current leases are used up. The limit is not exceeded.
     #[default]
     Refuse,
-    /// Requests are admitted by the known usage. The limit can be exceeded.
+    /// Requests are admitted based on the known usage, as on an eventual limit. The limit can be exceeded.
     Eventual,
 }
 
@@ -107,15 +106,15 @@ pub struct Task {
     pub name: String,
     pub every: Duration,
     pub scope: TaskScope,
-    /// True if running it twice does no harm. It then also runs while the store is unreachable.
+    /// True if running the task twice does no harm. Such a task also runs while the store is unreachable.
     pub idempotent: bool,
 }
 
-/// Where a task runs once.
+/// Whether a task runs once per cluster or once per region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskScope {
     Cluster,
-    /// Once in each region.
+    /// The task runs once in each region.
     Region,
 }
 
@@ -129,13 +128,13 @@ impl Default for LeaseConfig {
 }
 
 impl ClusterConfig {
-    /// Returns true if nodes are found that the configuration does not name.
+    /// Returns true if discovery or brokers can add nodes that the configuration does not list.
     pub fn discovers(&self) -> bool {
         self.discovery.is_some() || self.brokers.is_some()
     }
 }
 
-/// Omits the secrets.
+/// Formats the settings without the secrets.
 impl std::fmt::Debug for ClusterConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ClusterConfig")

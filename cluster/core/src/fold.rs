@@ -1,15 +1,15 @@
 //! Folds the usage of ended processes into totals, so that state does not grow with a fleet's age.
 //!
-//! Each process has cells of its own, and a cell of prepaid credit never expires. So the cluster agrees
-//! on a set of processes that are [`Folded`]. Their cells are replaced by one sum per counter and epoch,
-//! under the origin [`TOTALS`], and cells of theirs that arrive later are ignored.
+//! Each process has cells of its own, and a cell of prepaid credit never expires. So the cluster agrees on a
+//! set of processes that are [`Folded`]. Their cells are replaced by one sum per counter and epoch, under the
+//! origin [`TOTALS`], and their cells that arrive later are ignored.
 //!
-//! For example, the ended processes A and B have used 3 and 4, and the running C has used 5. After a
-//! fold, there are two cells: 7 for the totals and 5 for C. An old copy of A's cell adds nothing.
+//! For example, the ended processes A and B have used 3 and 4, and the running C has used 5. After a fold,
+//! there are two cells: 7 for the totals and 5 for C. An old copy of A's cell adds nothing.
 //!
-//! A total makes sense only together with its set: a node that took the 7 and kept A's cell would count
-//! 10. So the set always travels ahead of the totals. Sets only grow and merge by union. The total of a
-//! smaller set is a lower bound for a larger one, so totals merge by their maximum like any other cell.
+//! A total makes sense only together with its set: a node that took the 7 and kept A's cell would count 10.
+//! So the set always travels ahead of the totals. Sets only grow and merge by union. The total of a smaller
+//! set is a lower bound for a larger one, so totals merge by their maximum like any other cell.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +25,14 @@ pub const TOTALS: Origin = Origin {
     boot: 1,
 };
 
-/// Smaller boot numbers stand for totals and edge sites, which are never folded.
+/// The smallest boot number of a real process. Smaller ones stand for totals and edge sites, which are never
+/// folded.
 pub const FIRST_BOOT: u64 = 6;
 
-/// The key of the entry that applies to all nodes without one of their own.
+/// The node key of the `Folded` entry that applies to all nodes without an entry of their own.
 pub const OTHER_NODES: NodeKey = NodeKey(u128::MAX);
 
-/// The counter of a marker: an empty cell that carries one entry of a [`Folded`] in its origin.
+/// The counter name of a marker, which is an empty cell that stores one entry of a [`Folded`] in its origin.
 const MARKER: &str = "folded";
 
 /// A set of ended processes, given by the last folded boot number of each node.
@@ -45,7 +46,7 @@ pub struct Folded {
 }
 
 impl Folded {
-    /// Each entry is the last folded process of its node, or of [`OTHER_NODES`].
+    /// Builds the set from entries that each name the last folded process of a node, or of [`OTHER_NODES`].
     pub fn from_entries(entries: impl IntoIterator<Item = Origin>) -> Self {
         let mut by_node: BTreeMap<_, _> =
             entries.into_iter().map(|it| (it.node, it.boot)).collect();
@@ -57,7 +58,7 @@ impl Folded {
         }
     }
 
-    /// The inverse of [`Self::from_entries`].
+    /// Returns the last folded process of each node, as [`Self::from_entries`] takes them.
     pub fn entries(&self) -> impl Iterator<Item = Origin> {
         let own = self.by_node.iter().map(|(node, boot)| (*node, *boot));
         own.chain([(OTHER_NODES, self.other_nodes)])
@@ -108,8 +109,8 @@ impl Folded {
         self.union(other) == *self
     }
 
-    /// Adds the cells of folded processes to the totals, and removes the markers. The cells must be of
-    /// one moment, and their totals of a set that this one includes.
+    /// Adds the cells of folded processes to the totals, and removes the markers. `cells` must be a
+    /// consistent snapshot, whose totals cover only processes in this set.
     pub fn collapse(&self, cells: &[(Origin, WireCell)]) -> Vec<(Origin, WireCell)> {
         let mut totals: BTreeMap<(&Arc<str>, i64), WireCell> = BTreeMap::new();
         let mut rest = Vec::new();
@@ -135,7 +136,7 @@ impl Folded {
     }
 }
 
-/// Returns true for a cell of [`Folded::markers`].
+/// Returns true if the cell is a marker from [`Folded::markers`], which carries no usage.
 pub fn is_marker(cell: &WireCell) -> bool {
     *cell.counter == *MARKER
 }

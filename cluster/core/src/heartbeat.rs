@@ -18,16 +18,16 @@ pub struct HeartbeatRow {
     pub origin: Origin,
     pub name: String,
     pub region: String,
-    /// Its gossip address; `None` behind brokers, and from version 0.5.
+    /// The node's gossip address; `None` if it connects through brokers or runs version 0.5.
     pub address: Option<SocketAddr>,
     /// Time since the last renewal, by the database's clock.
     pub stale_for: Duration,
     /// Authenticates the row with the cluster secret. Empty if the node's build is too old for it.
     pub tag: Vec<u8>,
-    /// True if the tag is valid. The store cannot check it and sets false.
+    /// True if `tag` is valid. The store cannot verify it, so it always returns false.
     pub is_authentic: bool,
 }
 
-/// The other nodes that have a heartbeat in this node's database, with the gossip address of those that
-/// run. A node keeps this on its disk, so that it finds and trusts them while the database is down.
+/// The other nodes that have a heartbeat in this node's database, with the gossip address of each running
+/// one. A node saves them to disk, so that it can find and trust them while the database is down.
 pub type KnownNodes = BTreeMap<NodeKey, Option<SocketAddr>>;

@@ -5,7 +5,7 @@
 //! give the same effects, so the simulation in this crate runs whole clusters in one thread. The
 //! crate `cluster` connects it to sockets, disks and the store.
 
-// The tests of `cluster` share a file with the simulation.
+// The simulation shares a source file with the tests of `cluster`, which names this crate `cluster_core`.
 #[cfg(test)]
 extern crate self as cluster_core;
 

@@ -1,8 +1,7 @@
-//! The messages that nodes exchange over a link. The module `codec` converts them to the wire
-//! format.
+//! The messages that nodes exchange over a link. The module `codec` converts them to the wire format.
 //!
-//! Frames contain states, never increments, so those that arrive twice, late or out of order lead to
-//! the same state. Only claims rely on the order of a link, and they expire within a second.
+//! Frames contain states, never increments, so frames that arrive twice, late or out of order lead to the
+//! same state. Only claims rely on the order of a link, and they expire within a second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +15,21 @@ use crate::lease_message::LeaseMessage;
 use crate::origin::Origin;
 pub use crate::wire_cell::WireCell;
 
-/// The protocol between nodes. Features that older nodes can ignore have a capability bit instead.
+/// The version of the protocol between nodes. Features that older nodes can ignore have a capability bit
+/// instead.
 pub const PROTOCOL: u8 = 2;
 
-/// The capability of nodes that run version 0.5 or later. Links to other nodes are refused.
+/// The capability bit of version 0.5 and later. Links to nodes without it are refused.
 pub const CAP_VERSION_0_5: u64 = 32;
 
-/// Capabilities that every node has, but that version 0.5 still reads. The bit 2 must stay unused,
-/// because it stood for a feature that no longer exists.
+/// Capability bits that every node has, but that version 0.5 still reads. The value 2 is reserved, because
+/// older versions give it a meaning.
 const CAPS_READ_BY_0_5: u64 = 1 | 4 | 8 | 16;
 
-/// The node confirms claims to eventual limits.
+/// The capability bit of nodes that confirm claims to eventual limits.
 pub const CAP_CLAIMS: u64 = 64;
 
-/// The node folds the cells of ended processes.
+/// The capability bit of nodes that fold the cells of ended processes.
 pub const CAP_FOLDS: u64 = 128;
 
 /// The capabilities of this version.
@@ -59,10 +59,10 @@ pub enum Frame {
     /// A version vector: for each known origin the version up to which the sender has all cells.
     /// The receiver responds with the missing cells.
     Digest(Vec<(Origin, u64)>),
-    /// The sender has no link to these origins, and has their cells up to these versions. The
-    /// receiver forwards newer ones as they arrive, for a short time.
+    /// Requests the cells of origins to which the sender has no link, starting after these versions. The
+    /// receiver forwards newer cells as they arrive, for a short time.
     Relay(Vec<(Origin, u64)>),
-    /// Everything that the receiver's first digest requested has been sent.
+    /// The sender has sent all cells that the receiver's first digest requested.
     CaughtUp,
     Cells(CellBatch),
     /// For each origin, the version up to which all cells arrived over this link.
@@ -92,7 +92,7 @@ pub enum Frame {
     },
     Pong {
         number: u64,
-        /// The ping's `sent`.
+        /// The `sent` time of the ping, from which its sender computes the round trip.
         echoed: Duration,
         /// The responder's wall clock, without its offset to cluster time.
         wall: Timestamp,
@@ -101,15 +101,15 @@ pub enum Frame {
     Suspect {
         about: Origin,
     },
-    /// The answer to `Suspect`.
+    /// The reply to `Suspect`: whether the sender considers the process gone.
     Verdict {
         about: Origin,
         gone: bool,
     },
-    /// The sender drains and leaves soon. Its absence is no network partition.
+    /// The sender is draining and leaves soon, so its absence will not be a network partition.
     Drain,
-    /// `away` is true if the sender has not reached the store for longer than a leader's term.
-    /// Members that reach it lead instead.
+    /// `away` is true if the sender has not reached the store for longer than a leader's lease lasts. Members
+    /// that reach the store are then preferred as leaders.
     StoreAway {
         away: bool,
     },
@@ -119,7 +119,7 @@ pub enum Frame {
     /// The sender's demand for a fair limit.
     Demand(DemandReport),
     Claims(ClaimUpdate),
-    /// The processes whose usage is in the totals that the sender sends from now on.
+    /// The set of folded processes. Totals that follow on this link include their usage.
     Folded(Folded),
     /// The sender has just renewed its heartbeat, so the receiver's database must show that.
     HeartbeatRenewed,
@@ -127,31 +127,31 @@ pub enum Frame {
     OtherDatabase,
 }
 
-/// Changes of the sender's claims, and its answer to those of the receiver. Its current cells of the
-/// limits concerned precede this frame.
+/// Changes to the sender's claims, and its acknowledgement of the receiver's claims. The sender's current
+/// cells of the affected limits precede this frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClaimUpdate {
-    /// Ordered by stamp.
+    /// The sender's new claims, ordered by stamp.
     pub(crate) added: Vec<RequestClaim>,
     /// The stamps of claims that were used or given up.
     pub(crate) ended: Vec<u64>,
-    /// The largest stamp that the sender has received over this link; 0 says nothing.
+    /// Acknowledges the receiver's claims up to this stamp; 0 acknowledges nothing.
     pub(crate) answered: u64,
 }
 
 /// What one waiting request needs of eventual limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestClaim {
-    /// A Lamport timestamp. The claim with the smaller one goes first.
+    /// A Lamport timestamp. The claim with the smaller stamp has priority.
     pub(crate) stamp: u64,
-    /// By counter.
+    /// The claimed amount of each limit, by counter ID.
     pub(crate) amounts: Vec<(Arc<str>, u64)>,
 }
 
-/// What a node tells the others at once. It is neither stored nor repeated.
+/// A best-effort message to other nodes. It is sent at once, and is neither stored nor repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// A newer notice about the same replaces an older one.
+    /// The subject of the notice. A newer notice with the same subject replaces an older one.
     pub about: String,
     /// At most [`NOTICE_BYTES`] bytes together with `about`.
     pub body: Arc<[u8]>,
@@ -161,7 +161,7 @@ pub struct Notice {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub origin: Origin,
-    /// The node's name. Its certificate contains the same one.
+    /// The node's name, which its certificate must contain too.
     pub name: String,
     /// The cluster's name.
     pub cluster: String,
@@ -191,12 +191,12 @@ pub struct CellBatch {
     pub(crate) cells: Vec<WireCell>,
 }
 
-/// Changed cells of a process that has handed over, for the new one.
+/// Cells that a process has changed after its handover, for the process that replaces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandoverBatch {
     pub origin: Origin,
     pub cells: Vec<WireCell>,
-    /// With the batches before, these are all cells up to this version.
+    /// This batch and the earlier ones together contain all cells up to this version.
     pub version: u64,
 }
 
@@ -225,7 +225,6 @@ pub struct Revocation {
 /// The result of a leader's task, for all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The task's name.
     pub task: String,
     /// `cluster`, or a region's name.
     pub scope: String,
@@ -236,7 +235,7 @@ pub struct Outcome {
     pub hash: [u8; 32],
     /// Cluster time at which the task ended.
     pub at: Timestamp,
-    /// At most [`OUTCOME_BYTES`].
+    /// The task's result, of at most [`OUTCOME_BYTES`] bytes.
     pub body: Arc<[u8]>,
 }
 
@@ -253,7 +252,7 @@ impl Outcome {
 pub struct ConfigurationMark {
     /// The hash of everything that must be the same on all nodes.
     pub hash: [u8; 32],
-    /// `revision:` of the file, if it has one.
+    /// The `revision` field of the configuration file, if it has one.
     pub revision: Option<u64>,
     /// The hash of each part of the file (`providers`, `models`, …), to name what differs. At most
     /// 16.

@@ -1,8 +1,8 @@
-//! Entity changes from peers, kept until a poll uses them.
+//! Buffers entity changes from peers until the entity log polls for them.
 //!
-//! Changes are used only if all earlier ones are known, so the result is the same as reading the
-//! store. Changes that are too large, out of order or beyond the limit are dropped, because the
-//! store has them.
+//! Changes are used only if all earlier ones are known, so the result equals reading the store. For example,
+//! a node at revision 5 holds back revision 7 until revision 6 arrives. Changes that are too large, invalid
+//! or beyond the buffer's limit are dropped, because the store has them.
 
 use std::collections::BTreeMap;
 
@@ -14,31 +14,31 @@ const BODY_BYTES: usize = 1 << 20;
 /// Maximum length of a kind or name from a peer, in bytes.
 const NAME_BYTES: usize = 1_024;
 
-/// The largest revision of any store.
-const LARGEST: u64 = i64::MAX as u64;
+/// The largest revision that a store can hold, because it uses signed 64-bit integers.
+const MAX_REVISION: u64 = i64::MAX as u64;
 
-/// Maximum number of waiting entities, and their size in bytes.
-const MOST: usize = 8_192;
-const MOST_BYTES: usize = 16 << 20;
+/// The most entities that may wait in the buffer.
+const MAX_ENTITIES: usize = 8_192;
+const MAX_BYTES: usize = 16 << 20;
 
-/// Number of entities per response to a peer, and their approximate size. A revision is never
+/// The number of entities per response to a peer. A response can have more, because a revision is never
 /// split.
 pub const PEER_PAGE: u32 = 512;
 pub const PEER_BYTES: usize = 2 << 20;
 
-/// The waiting changes. Locked briefly.
+/// Entity changes from peers that wait to be applied in the order of their revisions.
 #[derive(Debug, Default)]
 pub struct PeerEntityChanges {
-    /// By the revision after which each list has all changes up to its last one.
+    /// Lists of changes without gaps, each keyed by the revision that precedes it.
     waiting: BTreeMap<u64, Vec<Entity>>,
     count: usize,
     bytes: usize,
 }
 
 impl PeerEntityChanges {
-    /// Keeps all changes after a revision up to the last of `entities`. Returns false if they are
-    /// not usable. The size limit applies only to changes that must wait, because they do not
-    /// follow the revision `seen`.
+    /// Buffers `entities`, which are all changes from the revision `after` to their last one. Returns false
+    /// if they are not usable. The buffer's limit applies only if they must wait for a gap after the revision
+    /// `seen`.
     pub fn put(&mut self, seen: u64, after: u64, entities: Vec<Entity>) -> bool {
         if last(&entities) <= seen {
             return false;
@@ -52,7 +52,7 @@ impl PeerEntityChanges {
             return false;
         }
         self.remove(after);
-        let is_full = self.count + entities.len() > MOST || self.bytes + bytes > MOST_BYTES;
+        let is_full = self.count + entities.len() > MAX_ENTITIES || self.bytes + bytes > MAX_BYTES;
         if is_full && after > seen {
             return false;
         }
@@ -62,7 +62,7 @@ impl PeerEntityChanges {
         true
     }
 
-    /// Removes and returns all changes after `seen` up to a later revision, if they are here.
+    /// Removes and returns the buffered changes that directly follow the revision `seen`, if there are any.
     pub fn take(&mut self, seen: u64) -> Option<Vec<Entity>> {
         loop {
             let (after, entities) = self.waiting.first_key_value()?;
@@ -98,7 +98,7 @@ fn is_sound(after: u64, entities: &[Entity]) -> bool {
     };
     entities.first().is_some_and(|first| first.revision > after)
         && entities.is_sorted_by_key(|entity| entity.revision)
-        && last(entities) < LARGEST
+        && last(entities) < MAX_REVISION
         && entities.iter().all(is_small)
 }
 

@@ -14,7 +14,7 @@ use crate::key_id::KeyId;
 use crate::origin::NodeKey;
 pub use crate::reachability::MemberState;
 
-/// Most limits in a view: those closest to exhaustion.
+/// The most limits in a view, which lists the limits closest to exhaustion.
 pub const VIEW_LIMITS: usize = 200;
 
 /// The cluster as this node sees it.
@@ -24,24 +24,24 @@ pub struct ClusterView {
     pub cluster: String,
     /// This node's name.
     pub node: String,
-    /// Sorted by name, this node included.
+    /// All members including this node, sorted by name.
     pub members: Vec<MemberView>,
-    /// True once this node has merged the state of the others and may serve.
+    /// True once this node has merged the state of its peers and may serve.
     pub caught_up: bool,
     /// Current problems; empty if there are none.
     pub degraded: Vec<DegradedReason>,
     /// Features that are off because live members lack them.
     pub waiting: Vec<WaitingFeature>,
-    /// The protocol between the nodes.
+    /// The version of the protocol between the nodes.
     pub protocol: u8,
     /// Number of nodes that share strict limits. `None`: this node cannot get leases.
     pub divided_among: Option<u64>,
-    /// At most 10,000, those of the longest windows first.
+    /// Leases of failed processes. The list has at most 10,000, with the longest windows first.
     pub stranded: Arc<[StrandedLease]>,
     pub leaders: LeadersView,
     /// Terms that this node holds for leader tasks.
     pub terms: Vec<TermView>,
-    /// At most [`VIEW_LIMITS`], closest to exhaustion first.
+    /// The limits closest to exhaustion, fullest first. The list has at most [`VIEW_LIMITS`].
     pub limits: Vec<LimitView>,
     /// Milliseconds that are added to this node's wall clock to get cluster time.
     pub clock_offset_ms: i64,
@@ -50,42 +50,41 @@ pub struct ClusterView {
     pub figures: ClusterStats,
 }
 
-/// One member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberView {
-    /// Its name.
+    /// The member's node name.
     pub node: String,
     pub key: NodeKey,
     pub boot: u64,
     pub state: MemberState,
     pub region: String,
     pub zone: String,
-    /// Version of its build; empty until its first link.
+    /// The member's build version; empty until its first link.
     pub version: String,
-    /// The newest protocol it speaks.
+    /// The newest protocol version that the member supports.
     pub protocol: u8,
     pub capabilities: u64,
-    /// Its gossip address.
+    /// The member's gossip address.
     pub address: SocketAddr,
-    /// True if it is the leader of the cluster.
+    /// True if the member is the leader of the cluster.
     pub leader: bool,
-    /// True if it is the leader of its region.
+    /// True if the member is the leader of its region.
     pub regional_leader: bool,
     pub is_self: bool,
     pub link_up: bool,
     /// Fastest of the last 8 round trips over the link.
     pub rtt: Option<Duration>,
-    /// Longest time in the last seconds until it acknowledged cells.
+    /// The longest recent time that the member took to acknowledge cells.
     pub lag: Option<Duration>,
-    /// Versions of this node's cells that it has not acknowledged.
+    /// The number of versions of this node's cells that the member has not acknowledged.
     pub unacked: u64,
-    /// Its wall clock minus this node's.
+    /// The member's wall clock minus this node's, in milliseconds.
     pub clock_offset_ms: Option<i64>,
     pub configuration_hash: Option<[u8; 32]>,
     pub configuration_revision: Option<u64>,
-    /// The revision of the entities that it has applied.
+    /// The revision of the entities that the member has applied.
     pub applied_revision: Option<u64>,
-    /// Time since data last arrived over its link; `None` if it never had one.
+    /// The time since data last arrived from the member; `None` if it never had a link.
     pub silent_for: Option<Duration>,
 }
 
@@ -93,7 +92,7 @@ pub struct MemberView {
 #[derive(Clone, Debug, PartialEq)]
 pub struct LimitView {
     pub counter: CounterId,
-    /// In the limit's unit (nano-dollars for money), like the other amounts.
+    /// The limit's amount. All amounts here are in the limit's unit, which is nano-dollars for money.
     pub limit: u64,
     /// Usage of all nodes, reservations included.
     pub total: u64,
@@ -106,7 +105,7 @@ pub struct LimitView {
     pub overshoot_bound: Option<u64>,
     /// Largest overshoot that this node has seen.
     pub overshoot_observed: u64,
-    /// The leases of a strict limit; those of other nodes as of this node's last refill.
+    /// The leases of a strict limit. Other nodes' leases are as of this node's last refill.
     pub leases: Vec<LeaseView>,
 }
 
@@ -115,7 +114,7 @@ pub struct LimitView {
 pub struct StrandedLease {
     pub node: String,
     pub counter: CounterId,
-    /// In the limit's unit.
+    /// The stranded amount, in the limit's unit.
     pub amount: u64,
 }
 
@@ -123,7 +122,7 @@ pub struct StrandedLease {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ForgottenLeases {
     pub released: u64,
-    /// These were renewed so recently that a process may still use them.
+    /// The number of leases that were kept, because they were renewed so recently that they may be in use.
     pub active: u64,
 }
 
@@ -143,9 +142,9 @@ pub struct LeaseStats {
 pub struct LeaseView {
     pub node: String,
     pub is_self: bool,
-    /// What it may still use.
+    /// The unused amount of the lease.
     pub free: u64,
-    /// What it uses per second.
+    /// The node's usage of the limit per second.
     pub rate: f64,
     /// False if this node cannot recall the lease now.
     pub reachable: bool,
@@ -170,30 +169,29 @@ pub enum DegradedReason {
     Store,
     /// A member responds to gossip, but no link to it can be opened.
     StreamsBlocked { node: String },
-    /// A live member has this node's name.
+    /// Another live member has this node's name.
     NameTaken { by: NodeKey },
     /// Another live process that started earlier has this node's key: its `data_dir` was copied.
     KeyTaken { at: SocketAddr },
-    /// Like `KeyTaken`, but the other process started later.
+    /// Another live process that started later has this node's key, because a `data_dir` was copied.
     KeyShared { at: SocketAddr },
     /// A member has a different configuration; `parts` names the differences, if they are known.
     ConfigurationMismatch { node: String, parts: Vec<String> },
     /// Nodes became unreachable without announcing it: limits apply as `PartitionPolicy` says.
     Partition { missing: Vec<String> },
-    /// Neither most of the others nor the store are reachable: the others may have reassigned this
-    /// node's quotas.
+    /// This node reaches neither a majority nor the store, so other nodes may have taken over its quotas.
     Isolated,
     /// Nodes without the secret of this cluster use its store. Their heartbeats are ignored.
     ForeignHeartbeats { nodes: Vec<String> },
     /// Members run a version before 0.5, so links to them are refused.
     OutdatedNodes { nodes: Vec<String> },
-    /// Nodes with this cluster's secret use another database, so they are no members.
+    /// Nodes with this cluster's secret use another database, so they are refused as members.
     OtherDatabase { nodes: Vec<String> },
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
-    /// This node keeps no more cells or origins, and has ignored some.
+    /// This node has reached its limit of cells or origins, so some usage of other processes does not count.
     TooManyCells,
-    /// This node ignores something at these size limits.
+    /// This node has reached these size limits, and ignores data beyond them.
     BoundReached { bounds: Vec<Bound> },
     /// Discovery returns no node of this cluster, not even this one.
     Discovery,
@@ -203,7 +201,7 @@ pub enum DegradedReason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingFeature {
     pub feature: String,
-    /// Names of the members.
+    /// The names of the members that lack the feature.
     pub nodes: Vec<String>,
 }
 
@@ -211,7 +209,7 @@ pub struct WaitingFeature {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeadersView {
     pub cluster: Option<String>,
-    /// By region.
+    /// The name of each region's leader, by region.
     pub regions: BTreeMap<String, String>,
 }
 
@@ -223,11 +221,11 @@ pub struct TermView {
     pub term: u64,
 }
 
-/// On how many nodes something is in force.
+/// The number of nodes on which a change, such as a revocation, is in force.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedOn {
     pub on: usize,
-    /// The nodes that should apply it, this one among them.
+    /// The number of nodes that should apply the change, including this node.
     pub of: usize,
 }
 
@@ -237,7 +235,7 @@ pub struct ClusterStats {
     pub leases: LeaseStats,
     /// Claims that requests of this node have waited for.
     pub claims: u64,
-    /// Claims that were decided or ignored at a bound: the longest wait, or the most claims.
+    /// Claims that were decided without all peers after a timeout, or ignored because there were too many.
     pub claims_unconfirmed: u64,
     pub cells_sent: u64,
     pub cells_received: u64,
@@ -245,21 +243,21 @@ pub struct ClusterStats {
     pub cells_refused: u64,
     /// Cells rejected because their window begins more than a minute ahead: a clock is wrong.
     pub cells_ahead: u64,
-    /// Batches that arrived after a gap.
+    /// Batches of cells that arrived while an earlier batch was missing.
     pub gaps: u64,
     /// Entity changes that were not sent to peers because they are too large for a link.
     pub revisions_too_large: u64,
-    /// Outcomes with a smaller term than the known one.
+    /// Outcomes of leader tasks that were dropped because their term was smaller than the known one.
     pub outcomes_stale: u64,
     /// Outcomes that do not match their hash, or whose term the store never granted.
     pub outcomes_refused: u64,
-    /// Failed attempts to discover nodes, and discovered addresses that are not used.
+    /// The number of failed attempts to discover nodes.
     pub discovery_failures: u64,
     pub discovery_ignored: u64,
     pub links_up: u64,
     pub links_down: u64,
     pub leader_changes: u64,
-    /// Members that came up, went down, and left.
+    /// How often a member came up.
     pub members_up: u64,
     pub members_down: u64,
     pub members_left: u64,
@@ -268,21 +266,20 @@ pub struct ClusterStats {
     pub origins: u64,
     /// Cells that this node still has to write to the store.
     pub unflushed: u64,
-    /// Age of the oldest of them.
+    /// The age of the oldest change that this node has not written to the store yet.
     pub flush_lag: Duration,
     /// Longest measured time until an admission is known to all nodes.
     pub sync_lag: Duration,
-    pub gossip_local_health: u32,
     /// Members that UDP does not reach, so that gossip uses TCP.
     pub peers_over_tcp: u64,
-    /// Direct probes of gossip that were answered, and those that were lost.
+    /// The number of direct gossip probes that got a reply.
     pub probes_answered: u64,
     pub probes_lost: u64,
     /// Exchanges of member lists that failed.
     pub exchanges_failed: u64,
     /// How often other nodes declared this process dead and it rejoined.
     pub rejoins: u64,
-    /// Traffic of gossip and of links; filled in by the driver.
+    /// Bytes sent for gossip. The driver fills in this and the following traffic counters.
     pub gossip_bytes_sent: u64,
     pub gossip_bytes_received: u64,
     pub gossip_packets_sent: u64,
@@ -298,7 +295,8 @@ pub struct ClusterStats {
 }
 
 impl DegradedReason {
-    /// Returns the names of the affected members; empty if the reason concerns this node or all.
+    /// Returns the names of the affected members; empty if the reason concerns this node or the whole
+    /// cluster.
     #[must_use]
     pub fn nodes(&self) -> &[String] {
         match self {

@@ -7,7 +7,7 @@ use policy::Timestamp;
 /// One cell: the total that one origin counted for one counter in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireCell {
-    /// The counter's name.
+    /// The counter's ID as text.
     pub counter: Arc<str>,
     pub epoch: i64,
     /// The origin's version of this state. Larger is newer.

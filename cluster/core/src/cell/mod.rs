@@ -6,6 +6,9 @@
 //! cells of all origins, including this process. It is bounded: beyond `CellStore::most` new
 //! cells of ended processes are rejected. Live processes, totals and sites have as much room again, so
 //! that history never keeps nodes from sharing their current usage.
+//!
+//! For example, node A publishes a cell with 3 used in version 1, and then with 7 used in version 2. A peer
+//! counts 7 for A, in whichever order and however often the two arrive.
 
 mod origin_cells;
 mod slots;
@@ -32,7 +35,7 @@ pub const MAX_ORIGINS: usize = 4_096;
 /// Largest accepted amount. With larger ones the sum over all origins could overflow a `u64`.
 const MAX_AMOUNT: u64 = 1 << 56;
 
-/// The same for the sum of all folded processes: over four billion dollars.
+/// The largest accepted sum of all folded processes. In nano-dollars, this is over four billion dollars.
 const MAX_TOTAL: u64 = 1 << 62;
 
 /// How long an expired cell is kept, in milliseconds, for nodes whose clock is behind.
@@ -51,15 +54,15 @@ pub(crate) struct Amounts {
 /// The result of merging a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Merged {
-    /// The amounts may have changed.
+    /// The cell was new or newer. Its amounts may be equal before and after.
     Changed { before: Amounts, after: Amounts },
     /// The cell contained nothing new.
     Known,
-    /// Its window has ended.
+    /// The cell's window has ended.
     Expired,
-    /// Its window begins too far in the future.
+    /// The cell's window begins too far in the future.
     Ahead,
-    /// The store is full.
+    /// The cell was rejected because the `CellStore` is full.
     Refused,
 }
 
@@ -78,7 +81,7 @@ pub(crate) struct CellStore {
     count: usize,
     most: usize,
     live: BTreeSet<Origin>,
-    /// Where the next sweep continues.
+    /// The position from which the next sweep for expired cells continues.
     cursor: Option<(Origin, CellKey)>,
 }
 
@@ -124,7 +127,6 @@ impl CellStore {
         }
     }
 
-    /// Merges a cell.
     pub(crate) fn merge(
         &mut self,
         origin: Origin,
@@ -244,7 +246,8 @@ impl CellStore {
         }
     }
 
-    /// Sets the processes whose cells come before those of ended ones.
+    /// Sets the live processes, whose cells are still accepted when there is no room for cells of ended
+    /// processes.
     pub(crate) fn set_live(&mut self, live: BTreeSet<Origin>) {
         self.live = live;
     }
@@ -256,7 +259,7 @@ impl CellStore {
         cells
     }
 
-    /// Returns true if a tenth of the room is free.
+    /// Returns true if more than a tenth of the capacity for cells and for origins is free.
     pub(crate) fn has_spare_room(&self) -> bool {
         self.count < self.most - self.most / 10
             && self.origins.len() < MAX_ORIGINS - MAX_ORIGINS / 10

@@ -15,13 +15,14 @@ use super::values::{origin_from, origin_to};
 use crate::message::{BATCH_CELLS, CellBatch, WireCell};
 use crate::origin::Origin;
 
-/// Most counter names of a link.
+/// The most counter names in the name table of one link.
 pub(super) const MAX_COUNTER_NAMES: usize = 65_536;
 
-/// Most bytes of all counter names of a link, which the sender observes.
+/// The total size of the counter names, in bytes, beyond which the sender clears the link's name table.
 pub(super) const TEXT_BYTES: usize = 8 << 20;
 
-/// The receiver's limit. It is larger because one batch can exceed the sender's limit.
+/// The most bytes of counter names that the receiver keeps. It exceeds `TEXT_BYTES`, because one batch can
+/// overshoot that limit.
 const READ_BYTES: usize = 4 * TEXT_BYTES;
 
 /// Longest name of a counter in bytes. It may contain user names from request headers.
@@ -50,8 +51,8 @@ pub(super) struct CounterTextDecoder {
 }
 
 impl CounterTextEncoder {
-    /// Splits the batch into one or more parts of a bounded size. Cells are ordered by version, so
-    /// each part claims the versions up to its last cell, but never more than the batch does.
+    /// Splits the batch into parts of a bounded size. Cells are ordered by version, so each part covers the
+    /// versions up to its last cell, but never more versions than the whole batch.
     pub(super) fn encode(&mut self, mut batch: CellBatch) -> Vec<wire::CellBatch> {
         batch.cells.retain(|cell| is_sendable(&cell.counter));
         let more: usize = batch.cells.iter().map(|cell| cell.counter.len()).sum();
@@ -66,7 +67,7 @@ impl CounterTextEncoder {
         let mut parts = Vec::new();
         let (mut part, mut bytes) = (self.begin(batch.origin, batch.from_ver, batch.head), 0);
         for cell in batch.cells {
-            // Only the last part may claim `to_ver`: a later cell may replace an earlier version.
+            // Only the last part may reach `to_ver`, because a later cell may replace an earlier version.
             let has = cell
                 .ver
                 .min(batch.to_ver.saturating_sub(1))
@@ -96,7 +97,8 @@ impl CounterTextEncoder {
         }
     }
 
-    /// Adds a cell. Returns the bytes of its counter's name if that was added too.
+    /// Adds a cell to `part`. Returns the length of its counter's name if the name had to be added too, or
+    /// else 0.
     fn add(&mut self, part: &mut wire::CellBatch, cell: WireCell) -> usize {
         let known = self.numbers.get(&cell.counter).copied();
         let (counter, took) = match known {
@@ -130,7 +132,7 @@ fn is_sendable(counter: &str) -> bool {
     if !fits {
         tracing::error!(
             bytes = counter.len(),
-            "counter not replicated: its name is too long"
+            "counter not replicated: its name is too long, so other nodes do not count its usage"
         );
     }
     fits

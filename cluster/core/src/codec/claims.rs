@@ -2,10 +2,10 @@
 
 use proto::v1 as wire;
 
-use super::{FrameError, MAX_FRAME_ITEMS, few};
+use super::{FrameError, MAX_FRAME_ITEMS, at_most};
 use crate::message::{BATCH_CLAIMS, ClaimUpdate, RequestClaim};
 
-/// Most limits of one claim.
+/// The most limits that one claim may name.
 const MAX_AMOUNTS: usize = 512;
 
 pub(super) fn update_to(update: ClaimUpdate) -> wire::ClaimUpdate {
@@ -29,16 +29,16 @@ pub(super) fn update_to(update: ClaimUpdate) -> wire::ClaimUpdate {
 
 pub(super) fn update_from(update: wire::ClaimUpdate) -> Result<ClaimUpdate, FrameError> {
     let claim_from = |claim: wire::RequestClaim| {
-        let amounts = few(claim.amounts, MAX_AMOUNTS, "limits of a claim")?.into_iter();
+        let amounts = at_most(claim.amounts, MAX_AMOUNTS, "limits of a claim")?.into_iter();
         Ok(RequestClaim {
             stamp: claim.stamp,
             amounts: amounts.map(|it| (it.counter.into(), it.amount)).collect(),
         })
     };
-    let added = few(update.added, BATCH_CLAIMS, "claims")?.into_iter();
+    let added = at_most(update.added, BATCH_CLAIMS, "claims")?.into_iter();
     Ok(ClaimUpdate {
         added: added.map(claim_from).collect::<Result<_, _>>()?,
-        ended: few(update.ended, MAX_FRAME_ITEMS, "ended claims")?,
+        ended: at_most(update.ended, MAX_FRAME_ITEMS, "ended claims")?,
         answered: update.answered,
     })
 }

@@ -3,7 +3,7 @@
 use policy::{DemandReport, MAX_TENANTS, ScopeKind, Tenant, TenantDemand};
 use proto::v1 as wire;
 
-use super::{FrameError, few};
+use super::{FrameError, at_most};
 
 pub(super) fn report_to(report: &DemandReport) -> wire::DemandReport {
     let tenants = report
@@ -25,7 +25,7 @@ pub(super) fn report_to(report: &DemandReport) -> wire::DemandReport {
 }
 
 pub(super) fn report_from(report: wire::DemandReport) -> Result<DemandReport, FrameError> {
-    let tenants = few(report.tenants, MAX_TENANTS, "tenants")?;
+    let tenants = at_most(report.tenants, MAX_TENANTS, "tenants")?;
     Ok(DemandReport {
         counter: report.counter.into(),
         tenants: tenants

@@ -9,7 +9,7 @@ use proto::v1 as wire;
 use proto::v1::frame::Body;
 
 use super::values::{origin_from, origin_to};
-use super::{FrameError, MAX_FRAME_ITEMS, NAME_BYTES, few};
+use super::{FrameError, MAX_FRAME_ITEMS, NAME_BYTES, at_most};
 use crate::lease_message::{
     Claim, LeaseCall, LeaseGrant, LeaseGrants, LeaseMessage, LeasePoll, LeaseRequest, LedgerView,
     OpenLease, SavedLeases, SiteTotal,
@@ -60,7 +60,7 @@ pub(super) fn body_of(message: LeaseMessage) -> Body {
 }
 
 pub(super) fn poll_from(poll: wire::LeasePoll) -> Result<LeaseMessage, FrameError> {
-    let asked = few(poll.asked, MAX_NODES, "nodes")?;
+    let asked = at_most(poll.asked, MAX_NODES, "nodes")?;
     Ok(LeaseMessage::Poll(LeasePoll {
         round: poll.round,
         counters: list_from(poll.counters, |text| Ok(text.into()))?,
@@ -74,7 +74,7 @@ pub(super) fn poll_reply_from(reply: wire::LeasePollReply) -> Result<LeaseMessag
     Ok(LeaseMessage::PollReply {
         round: reply.round,
         claims: list_from(reply.claims, claim_from)?,
-        members: few(reply.members, MAX_NODES, "nodes")?,
+        members: at_most(reply.members, MAX_NODES, "nodes")?,
         ledger: ledger_from(reply.ledger.unwrap_or_default()),
     })
 }
@@ -169,7 +169,7 @@ fn list_from<W, T>(
     list: Vec<W>,
     from: impl Fn(W) -> Result<T, FrameError>,
 ) -> Result<Vec<T>, FrameError> {
-    few(list, MAX_FRAME_ITEMS, "leases")?
+    at_most(list, MAX_FRAME_ITEMS, "leases")?
         .into_iter()
         .map(from)
         .collect()
@@ -199,7 +199,7 @@ fn claim_from(claim: wire::Claim) -> Result<Claim, FrameError> {
     if claim.epochs.len() != claim.settled.len() || claim.node.len() > NAME_BYTES {
         return Err(FrameError::Length("claim"));
     }
-    let epochs = few(claim.epochs, MAX_EPOCHS, "epochs")?;
+    let epochs = at_most(claim.epochs, MAX_EPOCHS, "epochs")?;
     Ok(Claim {
         counter: claim.counter.into(),
         holder: origin_from(claim.holder)?,

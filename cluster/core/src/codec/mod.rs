@@ -32,7 +32,7 @@ use crate::message::{
 /// Largest frame in bytes: an outcome of the largest size, with its other fields.
 pub const FRAME_BYTES: usize = OUTCOME_BYTES + (64 << 10);
 
-/// Most parts of a configuration mark.
+/// The most section hashes in one `ConfigurationMark`.
 const MAX_MARK_PARTS: usize = 64;
 
 /// Longest name in bytes. Names are logged and shown with each peer.
@@ -99,7 +99,7 @@ pub fn weight(frame: &wire::Frame) -> usize {
 }
 
 /// Returns an error if `list` has more than `most` items.
-fn few<T>(list: Vec<T>, most: usize, what: &'static str) -> Result<Vec<T>, FrameError> {
+fn at_most<T>(list: Vec<T>, most: usize, what: &'static str) -> Result<Vec<T>, FrameError> {
     if list.len() > most {
         Err(FrameError::Many(what))
     } else {
@@ -121,7 +121,8 @@ impl FrameEncoder {
     }
 }
 
-/// Returns the body of a frame, or its cells, which only the encoder of a link can encode.
+/// Converts a frame to its wire body. A batch of cells is returned as the error, because encoding it needs
+/// the link's name table.
 fn body_of(frame: Frame) -> Result<Body, CellBatch> {
     let body = match frame {
         Frame::Cells(batch) => return Err(batch),
@@ -248,7 +249,7 @@ impl FrameDecoder {
                 id: id_from(&batch.id)?,
                 after: batch.after,
                 has_more: batch.has_more,
-                entities: few(batch.entities, MAX_FRAME_ITEMS, "entities")?
+                entities: at_most(batch.entities, MAX_FRAME_ITEMS, "entities")?
                     .into_iter()
                     .map(values::entity_from)
                     .collect(),
@@ -256,7 +257,7 @@ impl FrameDecoder {
             Body::EntitiesWanted(wire::EntitiesWanted { after }) => Frame::EntitiesWanted { after },
             Body::Revocations(wire::Revocations { id, revocations }) => Frame::Revocations {
                 id: id_from(&id)?,
-                revocations: few(revocations, MAX_FRAME_REVOCATIONS, "revocations")?
+                revocations: at_most(revocations, MAX_FRAME_REVOCATIONS, "revocations")?
                     .into_iter()
                     .map(values::revocation_from)
                     .collect::<Result<_, _>>()?,
@@ -351,17 +352,15 @@ fn outcome_from(outcome: wire::Outcome) -> Result<Outcome, FrameError> {
 }
 
 fn mark_from(mark: wire::Configuration) -> Result<ConfigurationMark, FrameError> {
-    if mark.parts.len() > MAX_MARK_PARTS {
-        return Err(FrameError::Many("parts of a configuration"));
-    }
-    if mark.parts.iter().any(|part| part.name.len() > NAME_BYTES) {
+    let parts = at_most(mark.parts, MAX_MARK_PARTS, "parts of a configuration")?;
+    if parts.iter().any(|part| part.name.len() > NAME_BYTES) {
         return Err(FrameError::Length("name"));
     }
     let part = |part: wire::ConfigurationPart| Ok((part.name, fixed(&part.hash, "hash")?));
     Ok(ConfigurationMark {
         hash: fixed(&mark.hash, "hash")?,
         revision: mark.revision,
-        parts: mark.parts.into_iter().map(part).collect::<Result<_, _>>()?,
+        parts: parts.into_iter().map(part).collect::<Result<_, _>>()?,
     })
 }
 

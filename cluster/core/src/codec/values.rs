@@ -5,7 +5,7 @@ use std::time::Duration;
 use policy::Timestamp;
 use proto::v1 as wire;
 
-use super::{FrameError, MAX_FRAME_ITEMS, few};
+use super::{FrameError, MAX_FRAME_ITEMS, at_most};
 use crate::entity::{Change, Entity};
 use crate::message::Revocation;
 use crate::origin::{NodeKey, Origin};
@@ -48,7 +48,7 @@ pub(super) fn seen_to(seen: Vec<(Origin, u64)>) -> Vec<wire::Seen> {
 
 pub(super) fn seen_from(seen: Vec<wire::Seen>) -> Result<Vec<(Origin, u64)>, FrameError> {
     let one = |seen: wire::Seen| Ok((origin_from(seen.origin)?, seen.ver));
-    let seen = few(seen, MAX_FRAME_ITEMS, "origins")?;
+    let seen = at_most(seen, MAX_FRAME_ITEMS, "origins")?;
     seen.into_iter().map(one).collect()
 }
 

@@ -1,4 +1,6 @@
-//! Writes the cells that a start without the store and the other nodes needs, one batch at a time.
+//! Writes cells to the local cell log, one batch at a time.
+//!
+//! A node restores its counters from this log if neither the store nor a peer is reachable when it starts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,22 +14,22 @@ use crate::lease_message::Claim;
 use crate::message::WireCell;
 use crate::origin::Origin;
 
-/// Wait before a write that failed is repeated.
+/// The delay before a failed write to the cell log is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How often the usage of other nodes is written.
+/// How often the usage of other nodes is written to the cell log.
 const REMOTE_EVERY: Duration = Duration::from_secs(2);
 
-/// What the cell log lacks.
+/// Tracks the changes that the cell log does not have yet.
 #[derive(Debug, Default)]
 pub(super) struct CellLogSync {
-    /// Cells of this process.
+    /// The cells of this process that changed since the last write.
     dirty: BTreeSet<CellKey>,
     is_writing: bool,
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
     next_remote: Duration,
-    /// The folded processes, as the log has them.
+    /// The set of folded processes that was last written to the log.
     folded: Folded,
 }
 
@@ -87,8 +89,8 @@ impl CellLogSync {
     }
 }
 
-/// A process of version 0.2 logged how much it might use of a budget or fixed window before it did.
-/// If it was killed, that amount becomes a stranded lease.
+/// Reads the cell log format of version 0.2, in which a process logged how much it might use of a budget or
+/// fixed window. If that process was killed, the amount becomes a stranded lease.
 fn claims_of_killed_old_processes(
     cells: &[(Origin, WireCell)],
     node: &str,

@@ -110,7 +110,7 @@ impl Core {
     }
 }
 
-/// Reports the nodes that use the store and are no members.
+/// Reports the nodes that have a heartbeat in the store but are not members.
 fn diagnose_strangers(
     now: Now,
     findings: &mut Vec<Diagnosis>,

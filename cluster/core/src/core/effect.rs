@@ -20,7 +20,7 @@ pub enum Effect {
         to: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// Exchange member lists over TCP; answered by `Input::ExchangeCompleted`.
+    /// Exchange member lists over TCP. The driver responds with `Input::ExchangeCompleted`.
     Exchange {
         to: SocketAddr,
         bytes: Vec<u8>,
@@ -29,8 +29,8 @@ pub enum Effect {
         exchange: u64,
         bytes: Vec<u8>,
     },
-    /// Open a link; answered by `Input::LinkUp` or `Input::DialFailed`. The peer's certificate must
-    /// contain `name`.
+    /// Open a link to a peer whose certificate contains `name`. The driver responds with `Input::LinkUp` or
+    /// `Input::DialFailed`.
     Dial {
         node: NodeKey,
         name: String,
@@ -39,7 +39,7 @@ pub enum Effect {
     CloseLink {
         link: u64,
     },
-    /// If the link cannot accept the frame, it is closed.
+    /// Send a frame. If the link cannot accept it, the driver closes the link.
     Frame {
         link: u64,
         frame: Frame,
@@ -49,16 +49,16 @@ pub enum Effect {
         addr: SocketAddr,
     },
     Store(StoreRequest),
-    /// Append cells to the cell log and sync it; answered by `Input::CellsLogged`.
+    /// Append cells to the cell log and sync it. The driver responds with `Input::CellsLogged`.
     LogCells(Vec<(Origin, WireCell)>),
-    /// Keep these for `Core::restore_known_nodes`.
+    /// Save the nodes to disk, so that the next process can pass them to `Core::restore_known_nodes`.
     SaveKnownNodes(KnownNodes),
-    /// Wake the request of a `ClaimInput::Wait`.
+    /// Wake the request that waits for this claim, after a `ClaimInput::Wait`.
     ClaimDecided {
         id: u64,
         outcome: ClaimOutcome,
     },
-    /// Never `LeaseEffect::Send`, which becomes a frame.
+    /// An action for strict limits. It is never `LeaseEffect::Send`, which the core turns into a frame.
     Lease(LeaseEffect),
     /// Offer entities from a peer to the entity log (`EntityLog::offer`).
     Offer {
@@ -66,13 +66,13 @@ pub enum Effect {
         entities: Vec<Entity>,
     },
     ClusterEvent(ClusterEvent),
-    /// End the process for this reason. The next one is a member again.
+    /// End the process for this reason. After a restart, the node can join the cluster again.
     Fatal(&'static str),
     Diagnosed {
         id: u64,
         diagnosis: Diagnosis,
     },
-    /// The diagnosis is complete.
+    /// All findings of the diagnosis `id` have been reported.
     DiagnosisEnded {
         id: u64,
     },
@@ -87,48 +87,49 @@ pub enum ClusterEvent {
     Revoked { hash: String, change: Change },
     /// The outcome of a leader task.
     Outcome(Outcome),
-    /// What another node of this region has just learned.
+    /// A notice that another node has sent to its region or to the whole cluster.
     Notice(Notice),
     /// Run the task now and send `Command::TaskDone` with its outcome, under this term.
     RunTask {
         task: String,
-        /// `cluster`, or the region's name.
+        /// `cluster` for a cluster-wide task, or else the region's name.
         scope: String,
         term: u64,
     },
 }
 
-/// One finding about one member.
+/// The result of one connectivity check of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnosis {
     /// The member's name.
     pub node: String,
-    /// Measured: `udp`, `tcp` or `grpc`. Known: `gossip`, `clock`, `cells`, `protocol`,
-    /// `configuration`, `entities` or `store`. `diagnosis`: the diagnosis was rejected.
+    /// The name of the check. `udp`, `tcp` and `grpc` are measured. `gossip`, `clock`, `cells`, `protocol`,
+    /// `configuration`, `entities` and `store` report known state. `diagnosis` means that no check ran.
     pub check: &'static str,
     pub ok: bool,
     pub detail: String,
-    /// How long it took, where that is measured.
+    /// The measured duration of the check, if it has one.
     pub took: Option<Duration>,
 }
 
-/// A request to the store, answered by the `StoreReply` of the same name.
+/// A request to the store. The driver responds with the `StoreReply` of the same name.
 #[derive(Clone, Debug)]
 pub enum StoreRequest {
-    /// Renew this node's row.
+    /// Renew this node's heartbeat row.
     RenewHeartbeat,
-    /// The last renewal, under the name [`crate::heartbeat::DEPARTED_NAME`]; answered as a
-    /// `RenewHeartbeat`.
+    /// Renew the heartbeat for the last time, under [`crate::heartbeat::DEPARTED_NAME`]. The reply is
+    /// `StoreReply::RenewHeartbeat`.
     FinalHeartbeat,
-    /// Rows of all nodes.
+    /// Read the heartbeat rows of all nodes.
     ReadHeartbeats,
-    /// All live cells, by origin.
+    /// Read the unexpired cells of all origins.
     LoadCells,
-    /// Raise the stored cells to these: at most 2,000, and the markers of any totals among them.
+    /// Raise the stored cells to these values. A batch has at most 2,000 cells, plus the fold markers if it
+    /// contains totals.
     FlushCells(Vec<(Origin, WireCell)>),
-    /// Fold these processes.
+    /// Replace the stored cells of these ended processes by totals.
     Fold(Folded),
-    /// Take or renew a term for 20 s.
+    /// Take or renew the lease of a leader task for 20 s, and get its fencing term.
     TakeTerm {
         scope: String,
         task: String,
@@ -145,7 +146,7 @@ pub enum StoreRequest {
     },
     SaveOutcome(Outcome),
     LoadOutcomes,
-    /// Entities changed after a revision, for peers that asked.
+    /// Read the entities that changed after a revision, to send them to peers that requested them.
     EntitiesSince {
         after: u64,
     },

@@ -1,7 +1,11 @@
-//! Decides when ended processes are folded, and spreads that decision. `crate::fold` explains the scheme.
+//! Decides when ended processes are folded, and distributes that decision. `crate::fold` explains folding.
 //!
-//! The leader proposes a set to the store. Nodes learn it from the store or from a peer, never from the
-//! proposal itself, because the store must ignore a process's cells before any node's totals include them.
+//! The leader proposes a set of processes to the store. Nodes learn the set from the store or from a peer,
+//! never from the proposal, because the store must ignore a process's cells before any node's totals include
+//! them.
+//!
+//! For example, a node restarts at 09:00. Its previous process may be folded from 15:00 on, and the leader
+//! looks for such processes every 10 minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,12 +17,12 @@ use crate::heartbeat::HEARTBEAT_KEPT;
 use crate::message::{CAP_FOLDS, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 
-/// A process is folded this long after it has shut down or its node has started again. That leaves time
-/// for a long drain, and for an operator to look at its leases. Other ends are not certain, so such a
-/// process is folded when its heartbeat is removed.
+/// A process is folded this long after it shut down or its node restarted. That leaves time for a long drain,
+/// and for an operator to inspect its leases. A process that only went silent may still run, so it is folded
+/// when its heartbeat is removed.
 const FOLD_AFTER: Duration = Duration::from_hours(6);
 
-/// Each fold makes all nodes read the store, so processes are folded together.
+/// The interval between folds. Each fold makes all nodes read the store, so processes are folded in batches.
 const FOLD_EVERY: Duration = Duration::from_mins(10);
 
 /// The pause between two steps of a large fold, and after a failure.
@@ -26,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Folding {
-    /// When the leader looks for ended processes again; the largest value while the store works.
+    /// When the leader next looks for ended processes; `Duration::MAX` while a fold is running in the store.
     next: Duration,
     /// True if the store has cells of folded processes left, as after an interrupted fold.
     is_unfinished: bool,
@@ -47,8 +51,8 @@ impl Core {
         }
     }
 
-    /// A node of version 0.5 would count a total beside its parts. So every node that may run must be a
-    /// reachable member that folds.
+    /// Returns true if this node leads and folding is safe. Version 0.5 would count both a total and its
+    /// parts, so every node that may be running must be a reachable member that supports folding.
     fn may_fold(&self, now: Now) -> bool {
         self.leader_tasks.leaders.current().cluster.as_ref() == Some(&self.local.config.name)
             && self.ready.has_loaded()
@@ -71,7 +75,8 @@ impl Core {
         let latest: BTreeMap<NodeKey, (u64, bool)> = latest
             .map(|(it, has_ended)| (it.node, (it.boot, has_ended)))
             .collect();
-        // The newest boot is a second witness of the time, in case all clocks have jumped ahead.
+        // Cap the time by the newest boot number, which is a start time, in case all clocks have jumped
+        // ahead.
         let newest = latest.values().map(|(boot, _)| *boot).max().unwrap_or(0);
         let mut last =
             BTreeMap::from([(OTHER_NODES, before(now.wall.0.min(newest), HEARTBEAT_KEPT))]);
@@ -99,7 +104,7 @@ impl Core {
         Folded::from_entries(last.into_iter().map(|(node, boot)| Origin { node, boot }))
     }
 
-    /// `result` is true if the store has more to do.
+    /// Handles the store's reply to a fold. `Ok(true)` means that more cells remain to be folded.
     pub(super) fn on_fold_reply(&mut self, result: Result<bool, ()>, now: Now) {
         self.folding.is_unfinished = result != Ok(false);
         self.folding.next = now.mono
@@ -113,7 +118,7 @@ impl Core {
         }
     }
 
-    /// Folds further processes on this node, and passes that on.
+    /// Folds the processes in `folded` on this node, and sends the enlarged set to all peers.
     pub(super) fn adopt_folded(&mut self, folded: &Folded, now: Now) {
         if self.counter_sync.folded().includes(folded) {
             return;
@@ -139,7 +144,8 @@ impl Core {
         }
     }
 
-    /// Merges all cells that the store or a local file had at one moment. Returns them as they count.
+    /// Merges all cells that the store or a local file had at one moment. Returns these cells with the folded
+    /// processes collapsed into totals.
     pub(super) fn merge_snapshot(
         &mut self,
         cells: &[(Origin, WireCell)],
@@ -158,7 +164,7 @@ impl Core {
         cells
     }
 
-    /// Like [`Self::merge_snapshot`], for a load from the store.
+    /// Merges a load from the store. On the first load, it also queues known cells that the store lacks.
     pub(super) fn merge_load(&mut self, cells: &[(Origin, WireCell)], now: Now) {
         let counted = self.merge_snapshot(cells, now);
         let folded = self.counter_sync.folded();
@@ -166,7 +172,8 @@ impl Core {
             .iter()
             .any(|(origin, cell)| cell.used > 0 && folded.contains(*origin));
         if !self.ready.has_loaded() {
-            // The store was restored while this node was stopped, if its own files know more.
+            // If this node's files have more usage than the store, the store was restored while the node was
+            // stopped.
             let mut origins = BTreeSet::new();
             for (origin, key) in self.counter_sync.lacking_in(&counted) {
                 self.store_sync.mark_dirty(origin, &[key], now.mono);

@@ -16,9 +16,9 @@ use crate::reachability::{ExchangeFailure, ProbeOutcome};
 /// An event for the core.
 #[derive(Debug)]
 pub enum Input {
-    /// A decrypted datagram.
+    /// A gossip datagram, already decrypted.
     Datagram(Bytes),
-    /// Another node requests an exchange of member lists; answered by `Effect::AnswerExchange`.
+    /// Another node requests an exchange of member lists. The core responds with `Effect::AnswerExchange`.
     ExchangeRequested {
         exchange: u64,
         bytes: Bytes,
@@ -27,8 +27,7 @@ pub enum Input {
         to: SocketAddr,
         result: Result<Bytes, ExchangeFailure>,
     },
-    /// Both sides have sent their hello. `link` is the driver's number of the link, which is never
-    /// reused.
+    /// A link is open, and both sides have sent their hello. The driver never reuses the number `link`.
     LinkUp {
         link: u64,
         hello: Hello,
@@ -54,12 +53,12 @@ pub enum Input {
     Store(StoreReply),
     Claim(ClaimInput),
     Lease(LeaseInput),
-    /// The result of `Effect::LogCells`. Success includes the cells of writes that failed before.
+    /// The result of `Effect::LogCells`. A success also covers the cells of earlier failed writes.
     CellsLogged {
         ok: bool,
     },
-    /// What earlier processes of this node have published after their handover, since the last such
-    /// input. `is_last`: they have exited.
+    /// The cells that earlier processes of this node have published since their handover and since the last
+    /// such input. `is_last` is true once those processes have exited.
     HandoverLog {
         batches: Vec<HandoverBatch>,
         is_last: bool,
@@ -81,9 +80,9 @@ pub enum Command {
     SetConfigured {
         nodes: u64,
     },
-    /// Send entities that were just written on this node to the others.
+    /// Send entities that were just written on this node to all peers.
     Announce(Vec<Entity>),
-    /// Send the revocation of a virtual key to the others. It is in force on this node already.
+    /// Send the revocation of a virtual key to all peers. It is already in force on this node.
     Revoke {
         hash: String,
         change: Change,
@@ -101,19 +100,19 @@ pub enum Command {
         revision: u64,
     },
     Configuration(ConfigurationMark),
-    /// Tell the other nodes of this region.
+    /// Send a notice to the other nodes of this region.
     Notify(Notice),
     /// Send a notice to the other nodes of all regions.
     Broadcast(Notice),
-    /// Count these cells of the store, which edge sites have changed.
+    /// Merge these cells from the store, which hold new usage of edge sites.
     MergeSiteCells(Vec<(Origin, WireCell)>),
-    /// Report that the driver has reached a bound.
+    /// Report that the driver has reached one of its size limits.
     ReportBound(Bound),
-    /// Announce to the others that this node is about to leave.
+    /// Announce to all peers that this node is about to leave.
     Drain,
-    /// Leave the cluster. Without `Drain` before, another process of this node takes over.
+    /// Leave the cluster. Without an earlier `Drain`, this is a handover to another process of this node.
     Leave,
-    /// Check the connections to all members; answered by `Effect::Diagnosed`.
+    /// Check the connections to all members. The core responds with `Effect::Diagnosed`.
     Diagnose {
         id: u64,
     },
@@ -131,23 +130,23 @@ pub enum Command {
 pub enum StoreReply {
     RenewHeartbeat(Result<(), ()>),
     ReadHeartbeats(Result<Vec<HeartbeatRow>, ()>),
-    /// Live cells of every origin, including earlier boots of this node. `ver` and `held` are 0.
-    /// Also arrives without a request, every second while the previous process of this node still
-    /// runs.
+    /// The unexpired cells of every origin, including earlier boots of this node. `ver` and `held` are 0.
+    /// While this node's previous process still runs, this also arrives unrequested every second.
     LoadCells(Result<Vec<(Origin, WireCell)>, ()>),
     /// The node's local copy of the cells. Arrives without a request after a start without the
     /// store; the cells of the store are still to be loaded.
     KeptCells(Vec<(Origin, WireCell)>),
-    /// The connection was lost and made again. Arrives without a request.
+    /// The connection to the store was lost and reopened. This arrives without a request.
     Reconnected,
-    /// The cells of the request, unchanged.
+    /// The result of a write. It returns the requested cells, so that they can be queued again after a
+    /// failure.
     FlushCells {
         cells: Vec<(Origin, WireCell)>,
         result: Result<(), ()>,
     },
     /// True if the store has more cells to fold.
     Fold(Result<bool, ()>),
-    /// The term that this node now holds for 20 s; `None`: another node holds it.
+    /// The fencing term that this node holds for the next 20 s; `None` if another node holds the task.
     TakeTerm {
         scope: String,
         task: String,
@@ -160,7 +159,7 @@ pub enum StoreReply {
         task: String,
         result: Result<Option<u64>, ()>,
     },
-    /// False if the outcome was rejected because its term had passed.
+    /// The result is false if the store rejected the outcome because its term had ended.
     SaveOutcome {
         task: String,
         scope: String,
@@ -173,7 +172,7 @@ pub enum StoreReply {
         after: u64,
         result: Result<Vec<Entity>, ()>,
     },
-    /// Number of sealed windows.
+    /// The result is the number of windows that were sealed.
     SealWindows {
         term: u64,
         result: Result<u64, ()>,

@@ -10,12 +10,12 @@ use crate::membership::Member;
 use crate::message::Frame;
 use crate::reachability::MemberState;
 
-/// The age up to which leases go by an earlier view of the members, while they are used and while not.
+/// How often the leases get a new view of the members while strict limits are in use.
 const FLEET_AGE: Duration = Duration::from_millis(50);
 const IDLE_FLEET_AGE: Duration = Duration::from_millis(500);
 
 impl Core {
-    /// Continues from what the previous process has saved.
+    /// Restores the lease state that the previous process saved to disk.
     pub fn restore_leases(&mut self, saved: SavedLeases, now: Now) {
         self.leases.restore(saved, now);
     }
@@ -44,11 +44,7 @@ impl Core {
         for effect in self.leases.take_effects() {
             match effect {
                 LeaseEffect::Send { to, message } => {
-                    if self
-                        .local
-                        .link(to.node)
-                        .is_some_and(|link| link.origin() == to)
-                    {
+                    if self.local.link_to(to).is_some() {
                         self.local.send(to.node, Frame::Lease(message));
                     }
                 }
@@ -66,14 +62,15 @@ impl Core {
     }
 }
 
-/// Silence alone proves nothing, however long: this node may be the one that is cut off.
+/// Returns true unless the member has certainly ended. Silence alone is no proof, because this node may be
+/// the one that is partitioned.
 fn may_hold_leases(member: &Member, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
     member.is_live() || !heartbeats.is_gone(member, local) && !heartbeats.is_stale(member.origin())
 }
 
 fn fleet(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> Fleet {
     let mut fleet = Fleet {
-        // After a handover this process learns of no new node, not even of its successor.
+        // After a handover, this process does not learn of new nodes, not even of its successor.
         is_complete: heartbeats.were_read() && !local.left,
         configured: local.config.configured_nodes,
         ..Fleet::default()

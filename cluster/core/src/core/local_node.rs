@@ -21,20 +21,20 @@ pub(super) struct LocalNode {
     pub peers: BTreeMap<NodeKey, Peer>,
     pub effects: Vec<Effect>,
     pub figures: ClusterStats,
-    /// When each bound was last reached, of those that leave no other trace.
+    /// When each size limit was last reached, for the limits that current state does not show.
     pub reached: BTreeMap<Bound, Duration>,
     pub draining: bool,
     pub left: bool,
     /// Another live process with this node's name.
     pub name_taken: Option<Origin>,
-    /// The leaders must be elected again.
+    /// True if the members have changed, so that the leaders must be elected again.
     pub members_changed: bool,
-    /// Reachability has changed, so that even idle limits must be evaluated again.
+    /// True if reachability has changed, so that even idle limits must be evaluated again.
     pub evaluate_all_limits: bool,
 }
 
 impl LocalNode {
-    /// Returns true if a later live process has this name.
+    /// Returns true if a live process with this name started after `boot`.
     pub(super) fn is_named_later(&self, name: &str, boot: u64) -> bool {
         let me = (self.config.name == name).then_some(self.config.me.boot);
         let same = self
@@ -52,6 +52,12 @@ impl LocalNode {
 
     pub(super) fn link(&self, node: NodeKey) -> Option<&PeerLink> {
         self.peers.get(&node)?.link()
+    }
+
+    /// Returns the link to this very process; `None` if the node's link leads to another boot.
+    pub(super) fn link_to(&self, process: Origin) -> Option<&PeerLink> {
+        self.link(process.node)
+            .filter(|link| link.origin() == process)
     }
 
     pub(super) fn link_mut(&mut self, node: NodeKey) -> Option<&mut PeerLink> {

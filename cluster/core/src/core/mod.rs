@@ -1,9 +1,9 @@
 //! The state machine of a cluster member, without I/O: inputs go in, effects come out.
 //!
-//! The same inputs at the same times with the same seed give the same effects. The core never
-//! waits, and no input makes it panic. It owns everything that this node knows of the others:
-//! members, their cells, terms, revocations and clocks. The counts of this process stay in the
-//! `CounterTable`. Failures are shown in the view, and the operation is retried.
+//! The same inputs at the same times with the same seed give the same effects. The core never waits, and no
+//! input makes it panic. It owns everything that this node knows of other nodes: members, their cells, terms,
+//! revocations and clocks. The counts of this process stay in the `CounterTable`. Failures are shown in the
+//! view, and the operation is retried.
 
 mod cell_log_sync;
 mod claims;
@@ -77,7 +77,6 @@ use crate::view::ClusterStats;
 /// Longest time between two calls of [`Core::tick`].
 pub const TICK: Duration = Duration::from_millis(10);
 
-/// The configuration of a [`Core`].
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     pub me: Origin,
@@ -110,14 +109,14 @@ pub struct CoreConfig {
 /// Interval between two calls of [`Core::maintain`].
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// After a gap this long between two ticks, membership is informed that this node did not run.
+/// A gap this long between two ticks means that this process was paused, which membership must know.
 const LATE_TICK_GAP: Duration = Duration::from_millis(250);
 
-/// After a gap this long, the usage of other nodes is read from the store: they may be paused now.
+/// After a gap this long between two ticks, the usage of other nodes is read from the store again.
 const PAUSED_TICK_GAP: Duration = Duration::from_secs(1);
 
-/// One member. It passes each input to the state machines that it concerns, and coordinates the steps
-/// that involve several of them.
+/// The state machine of one cluster member. It passes each input to the parts that it concerns, and
+/// coordinates the steps that involve several parts.
 #[derive(Debug)]
 pub struct Core {
     local: LocalNode,
@@ -128,7 +127,7 @@ pub struct Core {
     claims: Claims,
     leases: Leases,
     fair_balancer: FairBalancer,
-    /// When the leases were last told about the members.
+    /// When `leases` last got the current view of the members.
     fleet_at: Option<Duration>,
     cell_log: CellLogSync,
     folding: Folding,
@@ -207,7 +206,6 @@ impl Core {
         }
     }
 
-    /// Handles one input.
     pub fn handle(&mut self, input: Input, now: Now) {
         let now = self.remove_clock_step(now);
         match input {
@@ -285,7 +283,7 @@ impl Core {
         self.ticked = now.mono;
         if passed >= LATE_TICK_GAP {
             self.local.membership.note_lateness(passed, now.mono);
-            // Data that arrived meanwhile is still unread, so it does not count as silence of a
+            // Data that arrived during the pause is still unread, so the pause does not count as silence of a
             // link.
             let links = self.local.peers.values_mut().filter_map(Peer::link_mut);
             links.for_each(|link| link.excuse_silence(passed, now.mono));
@@ -376,7 +374,7 @@ impl Core {
         self.clock.offset_ms()
     }
 
-    /// Returns the newest time by which counters were read.
+    /// Returns the latest cluster time at which counters were read.
     #[cfg(test)]
     pub(crate) fn newest_time(&self) -> policy::Timestamp {
         self.clock.newest
@@ -387,7 +385,7 @@ impl Core {
         self.counter_sync.settled_in(origin, counter, epoch)
     }
 
-    /// Removes a step of the wall clock from `now`.
+    /// Returns `now` without any sudden jump of the wall clock, and logs such a jump.
     fn remove_clock_step(&mut self, now: Now) -> Now {
         let (now, step) = self.clock.remove_clock_step(now);
         if step != 0 {
@@ -412,9 +410,10 @@ impl Core {
     }
 
     fn leave(&mut self, now: Now) {
-        // The latest counts come first, so that a node that knows of the end has them.
+        // Publish the latest counts first, so that a peer has them when it learns that this node has left.
         self.publish_all(now);
-        // Without a drain before, another process of this node takes over, and this one goes on serving.
+        // Without an earlier drain this is a handover, and the process keeps its leases for its open
+        // connections.
         if self.local.draining {
             self.tick_leases(now);
             self.on_lease_input(LeaseInput::Close, now);

@@ -84,8 +84,8 @@ impl Core {
             .collect()
     }
 
-    /// Returns true if this node may use more of a limit than what all nodes have left: each side
-    /// of a partition has the whole, others may have this node's quota, or it may have theirs.
+    /// Returns true if a partition may let this node use more of a limit than the cluster has left, because
+    /// each side has the whole limit or quotas were reassigned.
     #[cfg(test)]
     pub(crate) fn goes_alone(&self) -> bool {
         let is_free = self.local.config.partition == crate::config::PartitionPolicy::Available;
@@ -110,7 +110,8 @@ impl Core {
             .chain([self.local.membership.me()])
             .map(|identity| (identity.name.as_str(), identity.node))
             .collect();
-        // A node with a new data folder has a new key. Its old one would look like a failed node.
+        // A node with a new data directory has a new key. Hide its old key, which would look like a failed
+        // node.
         let is_replaced = |member: &Member| {
             let key = live.get(member.identity.name.as_str());
             matches!(member.state, MemberState::Down | MemberState::Left)
@@ -150,7 +151,7 @@ impl Core {
     /// store nor a peer has sent any counts.
     fn is_without_peers(&self) -> bool {
         let config = &self.local.config;
-        // Among ephemeral nodes, only the heartbeats tell whether another one still runs.
+        // With ephemeral nodes, only the heartbeats show whether another node still runs.
         let is_seed_expected =
             config.seeds_expected && !(config.are_nodes_ephemeral && self.heartbeats.were_read());
         let mut non_members = self.heartbeats.non_members();
@@ -275,15 +276,15 @@ impl Core {
                 let tracked = self.counter_sync.counter(*slot)?;
                 let counter = tracked.counter()?;
                 let limited = tracked.limit_state()?;
-                let fleet = limited.allowance()?;
+                let allowance = limited.allowance()?;
                 Some(LimitView {
                     counter: counter.id().clone(),
                     limit: limited.limit(),
                     total: counter.total(now.wall),
                     own: counter.own_total(now.wall),
-                    mode: fleet.mode,
+                    mode: allowance.mode,
                     rate: limited.rate(now.mono),
-                    overshoot_bound: fleet.overshoot_bound.map(|bound| {
+                    overshoot_bound: allowance.overshoot_bound.map(|bound| {
                         bound.saturating_add(
                             counter
                                 .discount_bound(limited.limit(), self.counter_sync.table().nodes()),
@@ -294,7 +295,7 @@ impl Core {
                 })
             })
             .collect();
-        // A counter from before a reset is tracked until its window ends.
+        // A counter from before a reset is tracked until its window ends, so keep only each limit's newest.
         views.sort_by_key(|view| Reverse(view.counter.generation));
         let mut limits = BTreeSet::new();
         views.retain(|view| limits.insert(view.counter.without_generation()));
@@ -318,7 +319,6 @@ impl Core {
                 ..=1 => std::time::Duration::ZERO,
                 _ => timing.staleness(),
             },
-            gossip_local_health: self.local.membership.local_health(),
             peers_over_tcp: self.local.membership.peers_over_tcp() as u64,
             probes_answered: gossip.probes_answered,
             probes_lost: gossip.probes_lost,
@@ -346,7 +346,7 @@ fn view_of_me(
         configuration_hash: mark.map(|mark| mark.hash),
         configuration_revision: mark.and_then(|mark| mark.revision),
         applied_revision: entity_sync.applied(),
-        ..place(me, None, leader_tasks)
+        ..base_view(me, None, leader_tasks)
     }
 }
 
@@ -376,12 +376,12 @@ fn view_of(
         silent_for: peer
             .and_then(Peer::heard)
             .map(|heard| now.mono.saturating_sub(heard)),
-        ..place(identity, peer, leader_tasks)
+        ..base_view(identity, peer, leader_tasks)
     }
 }
 
 /// Returns the part of a member's view that its identity and the leaders determine.
-fn place(identity: &Identity, peer: Option<&Peer>, leader_tasks: &LeaderTasks) -> MemberView {
+fn base_view(identity: &Identity, peer: Option<&Peer>, leader_tasks: &LeaderTasks) -> MemberView {
     let leaders = leader_tasks.leaders.current();
     let name = Some(&identity.name);
     MemberView {
@@ -418,7 +418,7 @@ pub(super) fn mismatch(
     let (mine, theirs) = (entity_sync.configuration()?, theirs?);
     let has_section =
         |mark: &ConfigurationMark, name: &str| mark.parts.iter().any(|part| part.0 == name);
-    // Version 0.5 reports no nested section, such as `governance.global`, which is no difference.
+    // Version 0.5 omits nested sections such as `governance.global`, so a missing one is not a difference.
     let differs = |part: &&(String, [u8; 32])| {
         let sides = [mine, theirs];
         sides.iter().any(|mark| !mark.parts.contains(part))

@@ -12,29 +12,30 @@ use std::time::Duration;
 
 pub(crate) use self::rate::{Peak, Rate};
 
-/// A node sends its usage at once after it has used one part in this many of its share of the rest.
+/// A node sends its usage at once when it has used its share of the remaining limit divided by this number.
 const TRIGGER_PARTS: u64 = 100;
 
-/// Up to this many live members, cells far from their limit are sent as often as others.
+/// With up to this many live members, all counters are sent at the same interval, even those far from their
+/// limit.
 const SMALL_FLEET: u64 = 8;
 
 /// Timing of the cluster, the same for all limits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ClusterTiming {
-    /// Live members, this node among them.
+    /// The number of live members, including this node.
     pub(crate) nodes: u64,
-    /// S: how long a change waits to be sent.
+    /// The sync interval, S in the formulas: how long a change waits to be sent.
     pub(crate) interval: Duration,
-    /// D: longest time from sending a change until all nodes have merged it.
+    /// The delay, D in the formulas: the longest time from sending a change until all nodes have merged it.
     pub(crate) delay: Duration,
     /// How long a node takes to notice that it should send at once.
     pub(crate) tick: Duration,
-    /// θ: largest difference between the clocks of live members.
+    /// The skew, θ in the formulas: the largest difference between the clocks of live members.
     pub(crate) skew: Duration,
 }
 
 impl ClusterTiming {
-    /// S + D.
+    /// Returns the longest time until all nodes know of a change: the sync interval plus the delay.
     pub(crate) fn staleness(&self) -> Duration {
         self.interval + self.delay
     }
@@ -65,13 +66,14 @@ pub(crate) fn publish_interval(
     }
 }
 
-/// Returns `parts` of `of` equal parts of `rest`, rounded down.
+/// Returns `rest * parts / of`, rounded down and at most `rest`.
 pub(crate) fn equal_share(rest: u64, parts: u64, of: u64) -> u64 {
     let part = u128::from(rest) * u128::from(parts.min(of)) / u128::from(of.max(1));
     u64::try_from(part).expect("a part of a u64 fits a u64")
 }
 
-/// Returns the maximum overshoot while all nodes confirm their claims: `R θ + H`, as below.
+/// Returns the maximum overshoot while all nodes confirm claims: the usage during the clock skew, plus
+/// `overrun`, the usage beyond reservations.
 pub(crate) fn bound_with_claims(rate: f64, overrun: u64, timing: &ClusterTiming) -> u64 {
     match timing.nodes {
         ..=1 => overrun,
@@ -79,16 +81,19 @@ pub(crate) fn bound_with_claims(rate: f64, overrun: u64, timing: &ClusterTiming)
     }
 }
 
-/// Returns the maximum overshoot of all nodes together while some do not confirm claims:
-/// `max(min(R (S + D), εL + R D'), B) + R θ + H`.
+/// Returns the maximum overshoot of all nodes together while some node does not confirm claims:
+/// `max(min(R (S + D), ε L + R D'), B) + R θ + H`.
 ///
-/// `R (S + D)` is at least one for each other node, because each may use the last unit at the same
-/// moment, however low its rate. `D'` includes the time until a node notices that it must send at
-/// once. `ε L` is at least one per node. `H` is what requests used beyond their reservations. For a
-/// single node only `H` remains.
+/// `R` is the `rate` of all nodes per second, `L` the `limit`, and `ε` is 1 %. `S`, `D` and `θ` are in
+/// `timing`, and `D'` is `D` plus one tick. `H` is the `overrun`, the usage beyond reservations. For a single
+/// node only `H` remains.
 ///
-/// `R` is an average, but usage comes in pieces: a long prompt can be more than a second's worth.
-/// So the bound is at least `B`, the sum of the nodes' largest recent bursts.
+/// `R (S + D)` is at least one for each other node, because each may use the last unit at the same moment.
+/// `ε L` is at least one per node. `R` is an average, but one long prompt can exceed a second's worth. So the
+/// result is at least `B`, the `burst`: the sum of the nodes' largest recent bursts.
+///
+/// For example, with 1,000 requests a second, a limit of 60,000, S = 100 ms and D = 25 ms, the nodes can
+/// exceed the limit by 125 requests, apart from clock skew and bursts.
 pub(crate) fn overshoot_bound(
     limit: u64,
     rate: f64,
@@ -107,7 +112,6 @@ pub(crate) fn overshoot_bound(
     ceil(by_interval.min(by_trigger).max(burst) + skewed).saturating_add(overrun)
 }
 
-/// Rounds a non-negative number up.
 fn ceil(value: f64) -> u64 {
     value.ceil() as u64
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Time constants of a rising and of a falling rate, in seconds. Rises are followed faster, because
-/// an overestimated rate only makes nodes careful.
+/// The time constant of a rising rate, in seconds. It is shorter than for a falling rate, because
+/// overestimating the rate is the safe error.
 const RISE_SECONDS: f64 = 0.3;
 const FALL_SECONDS: f64 = 2.0;
 
@@ -16,10 +16,10 @@ const MIN_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Growth within this time is one burst, although a node sends it in several messages.
 const BURST_DURATION: Duration = Duration::from_millis(20);
 
-/// Assumed duration of the first growth.
+/// The time over which the first amount is assumed to have accrued, because it has no earlier sample.
 const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An amount per second, over the last seconds.
+/// A moving average of an amount per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Rate {
     per_second: f64,
@@ -31,7 +31,7 @@ pub(crate) struct Rate {
     largest_growth: Peak,
 }
 
-/// The highest value of the last seconds.
+/// A maximum that decays exponentially, so that it reflects the last seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peak {
     value: f64,
@@ -39,7 +39,7 @@ pub(crate) struct Peak {
 }
 
 impl Rate {
-    /// Adds a growth by `amount`.
+    /// Records that the measured total has grown by `amount`.
     pub(crate) fn add(&mut self, amount: u64, now: Duration) {
         let at = *self.at.get_or_insert_with(|| {
             self.began = now.saturating_sub(FIRST_SAMPLE_INTERVAL);
@@ -58,7 +58,7 @@ impl Rate {
         }
     }
 
-    /// Returns the rate at `now`, if nothing was added since the last growth.
+    /// Returns the rate at `now`, which decays while nothing is added.
     pub(crate) fn at_time(&self, now: Duration) -> f64 {
         let Some(at) = self.at else {
             return 0.0;

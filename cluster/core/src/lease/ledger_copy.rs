@@ -1,8 +1,8 @@
-//! A node's copy of what edge sites may have taken of each budget.
+//! A node's copy of how much of each budget edge sites may have leased.
 //!
-//! Nodes cannot poll a site, so without the store they go by this copy. It has one sum per budget and
-//! period, however many sites there are, and each read from the store brings only what has changed.
-//! The larger version of a sum replaces the smaller, so it can also come from a peer or from the disk.
+//! Nodes cannot poll a site, so they rely on this copy while the store is unavailable. It has one sum per
+//! budget and period, however many sites there are, and each read from the store returns only the changes. A
+//! sum with a larger version replaces a smaller one, so updates can also come from a peer or from disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,14 +29,14 @@ struct KnownTotal {
 
 #[derive(Debug, Default)]
 pub(super) struct LedgerCopy {
-    /// By counter and period.
+    /// The amount leased to all sites, by counter and period.
     totals: BTreeMap<Arc<str>, BTreeMap<i64, KnownTotal>>,
     cursor: Option<LedgerCursor>,
-    /// When the last read was sent.
+    /// When the last read of the ledger was sent to the store.
     read_at: Duration,
-    /// True if this node knows all stranded leases and all totals of some moment.
+    /// True if this node has had a complete copy of all stranded leases and site totals.
     pub(super) is_complete: bool,
-    /// True if the store had more of them at the last read than one read returns.
+    /// True if the store had more stranded leases or site totals at the last read than one read returns.
     pub(super) is_truncated: bool,
 }
 
@@ -65,26 +65,27 @@ impl LedgerCopy {
         }
     }
 
-    /// Returns where the read continues.
+    /// Records that a read starts, and returns the cursor from which it continues; `None` reads everything.
     pub(super) fn begin_read(&mut self, now: Duration) -> Option<LedgerCursor> {
         self.read_at = now;
         self.cursor.clone()
     }
 
-    /// Returns true if this store may have lost totals that the copy has.
+    /// Returns true if the store was replaced since the last read, so that it may lack totals that this copy
+    /// has.
     pub(super) fn is_of_another_store(&self, store_id: u64) -> bool {
         let is_other = |cursor: &LedgerCursor| cursor.store_id != store_id;
         !self.totals.is_empty() && self.cursor.as_ref().is_some_and(is_other)
     }
 
-    /// Takes the totals out of an update. Returns claims to what the store has lost, as after a
-    /// restore: an offline site cannot claim it again, but may still spend it.
+    /// Merges the site totals of an update. Returns claims for the amounts that the store has lost, as after
+    /// a restore: an offline site cannot report its lease again, but may still spend it.
     pub(super) fn finish_read(&mut self, update: &mut LedgerUpdate, now: Now) -> Vec<Claim> {
         self.totals.retain(|counter, periods| {
             let current = counter
                 .parse()
                 .map_or(i64::MAX, |id: CounterId| id.epoch(now.wall));
-            // The clock of a peer may still be in the previous period.
+            // Keep the previous period too, because a peer's clock may still be in it.
             *periods = periods.split_off(&(current - 1));
             !periods.is_empty()
         });
@@ -118,14 +119,15 @@ impl LedgerCopy {
         self.totals.get(counter)?.get(&period).copied()
     }
 
-    /// Returns the claim of all sites together. Its holder differs from that of lost leases.
+    /// Returns one claim for the leases of all sites. Its holder differs from the holder of the claims that
+    /// `finish_read` returns, so both count.
     pub(super) fn claim(&self, counter: &Arc<str>, period: i64) -> Option<Claim> {
         let mut claim = claim_of(self.get(counter, period)?.of(counter, period));
         claim.holder.boot += 1;
         Some(claim)
     }
 
-    /// Returns the totals of these counters in the current period and those beside it.
+    /// Returns the site totals of these counters in the previous, current and next period.
     pub(super) fn view_of(&self, counters: &[Arc<str>], now: Timestamp) -> LedgerView {
         let polled = counters.iter().filter_map(|counter| {
             let periods = self.totals.get(counter)?;

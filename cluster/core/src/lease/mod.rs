@@ -1,17 +1,20 @@
 //! Leases of strict limits (escrow), as a state machine without I/O.
 //!
-//! A process admits requests on a strict limit only within its lease. It tells others about the lease
-//! in a [`Claim`], and a lease is granted only if all claims together stay within the limit
-//! (`escrow`). A process raises its claim before its lease, and lowers its lease before its claim.
-//! So a lost or late message can only make others count too much.
+//! A process admits requests on a strict limit only within its lease. It reports the lease in a [`Claim`],
+//! and a lease is granted only if all claims together stay within the limit (`escrow`). A process raises its
+//! claim before its lease, and lowers its lease before its claim. So a lost or late message can only make
+//! other nodes count too much.
 //!
-//! The store normally keeps the claims and grants the leases. If no node reaches it, a process sends
-//! its claim to every node that may be alive, and gets theirs in return. Each of them writes that
-//! claim to the store before it takes its next lease from there. So of any two leases, at least one
-//! was granted in view of the other, and nodes need not agree on whether the store is available.
+//! For example, $90 of a $100 budget are used, and A has claimed $6. B can lease at most $4. If B needs more,
+//! it recalls A's unused lease: A first stops admitting on it, and only then reports the lower claim.
 //!
-//! Failed nodes and edge sites cannot be polled. So each node keeps a copy of what the store knows of
-//! their leases (`ledger_copy`, `site_calls`), and a poll grants nothing unless some copy is complete.
+//! The store normally keeps the claims and grants the leases. If no node reaches the store, a process sends
+//! its claim to every node that may be alive, and receives their claims. Each of these nodes writes that
+//! claim to the store before it takes its next lease from there. So of any two leases, at least one was
+//! granted with knowledge of the other, and nodes need not agree on whether the store is available.
+//!
+//! Failed nodes and edge sites cannot be polled. So each node keeps a copy of what the store knows of their
+//! leases (`ledger_copy`, `site_calls`), and a poll grants nothing unless some copy is complete.
 
 pub mod escrow;
 mod known_claims;
@@ -51,10 +54,10 @@ use crate::view::{LeaseStats, StrandedLease};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long after its request a holder may use a lease, by its own clock.
+/// How long a process may use a lease, measured on its own clock from when it requested the lease.
 const LEASE_VALIDITY: Duration = Duration::from_secs(15);
 
-/// A lease that was not renewed for this long is no longer in use.
+/// A lease that was not renewed for this long is stranded: its holder has stopped using it.
 pub const STRANDED_AFTER: Duration = Duration::from_secs(20);
 
 /// How long the node that stored a job, such as a batch, watches it before another one may.
@@ -63,7 +66,7 @@ pub const JOB_LEASE: Duration = Duration::from_secs(60);
 /// How often a node renews the leases of its jobs and takes over expired ones.
 pub const CLAIM_JOBS_EVERY: Duration = Duration::from_secs(20);
 
-/// The replies to a poll count only within this time.
+/// Replies to a poll of the peers count only if all of them arrive within this time.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often all leases are checked for renewal.
@@ -71,21 +74,22 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 const LEDGER_READ_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The number of calls and polls that belong to no round.
+/// The round number of calls and polls that are not part of a round, such as probes.
 const NO_ROUND: u64 = 0;
 
-/// The number of the calls that return all leases.
+/// The round number of the calls that return all leases at shutdown.
 const LAST_ROUND: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub enum LeaseInput {
-    /// A request waits for the first of these leases; answered by [`LeaseEffect::Wake`]. IDs grow.
+    /// A request waits for the first lease in `needs`, until [`LeaseEffect::Wake`]. Each `id` is larger than
+    /// the previous one.
     Wait {
         id: u64,
         needs: Vec<LeaseNeed>,
         timeout: Duration,
     },
-    /// That request has made its reservation or given up.
+    /// The waiting request `id` has made its reservation or given up.
     Done {
         id: u64,
     },
@@ -101,21 +105,22 @@ pub enum LeaseInput {
         result: Result<LeaseGrants, ()>,
     },
     Ledger(Result<LedgerUpdate, ()>),
-    /// The store is about to lease these budgets to a site; answered by [`LeaseEffect::Wake`].
+    /// The store is about to lease these budgets to a site. The caller waits for [`LeaseEffect::Wake`].
     BeginSiteCall {
         id: u64,
         counters: Vec<Arc<str>>,
     },
-    /// It has done so. The site may learn of it if [`LeaseEffect::Wake`] says `Ok`.
+    /// The store has granted leases to a site. The site may receive them only after an `Ok` in
+    /// [`LeaseEffect::Wake`].
     CommitSiteCall {
         id: u64,
         totals: Vec<SiteTotal>,
     },
-    /// The process that has handed over to this one has exited, and has saved this.
+    /// This node's previous process has exited after a handover, and has saved these leases.
     Returned(SavedLeases),
     /// An operator has released stranded leases.
     Forgotten,
-    /// The process ends soon.
+    /// The process is draining, so it stops leasing more than its requests need.
     Drain,
     /// The process has served its last request.
     Close,
@@ -123,7 +128,7 @@ pub enum LeaseInput {
 
 #[derive(Clone, Debug)]
 pub enum LeaseEffect {
-    /// `Ok`: the request may try again.
+    /// Wake the waiting request or site call `id`. With `Ok`, it may continue.
     Wake {
         id: u64,
         result: Result<(), LeaseDenial>,
@@ -132,14 +137,15 @@ pub enum LeaseEffect {
         to: Origin,
         message: LeaseMessage,
     },
-    /// Run a statement in the store; always answered by [`LeaseInput::Called`].
+    /// Run a lease statement in the store. The driver always responds with [`LeaseInput::Called`].
     Call {
         caller: Caller,
         call: LeaseCall,
     },
-    /// Always answered by [`LeaseInput::Ledger`].
+    /// Read the stranded leases and site totals from the store. The driver always responds with
+    /// [`LeaseInput::Ledger`].
     ReadLedger(Option<LedgerCursor>),
-    /// Replace what the disk has.
+    /// Replace the lease state that is saved on disk.
     Save(SavedLeases),
 }
 
@@ -150,12 +156,12 @@ pub struct Caller(Purpose);
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     Round(u64),
-    /// The round of a peer that cannot reach the store.
+    /// A call that this node makes for the round of a peer that cannot reach the store.
     Relay(Origin, u64),
     SiteCall(u64),
 }
 
-/// The replicated counters.
+/// Gives the leases read access to the usage in the replicated counters.
 pub(crate) trait KnownUsage {
     /// Returns what each process has counted in these epochs.
     fn by_process(&self, counter: &str, epochs: &RangeInclusive<i64>) -> Vec<(Origin, Amounts)>;
@@ -167,13 +173,13 @@ pub(crate) struct Leases {
     config: LeaseConfig,
     table: Arc<CounterTable>,
     holder: Holder,
-    /// By counter.
+    /// The leases that this process holds, by counter ID.
     own: BTreeMap<Arc<str>, OwnLease>,
     known: KnownClaims,
     ledger: LedgerCopy,
-    /// The running calls of sites during which no lease was confirmed without the store.
+    /// The IDs of running site calls during which no lease was confirmed without the store.
     site_calls: BTreeSet<u64>,
-    /// True if some of the known claims are due for the store.
+    /// True if some known claims still have to be written to the store.
     has_unstored: bool,
     waiters: BTreeMap<u64, Waiter>,
     /// Leases to check at the next tick.
@@ -187,11 +193,11 @@ pub(crate) struct Leases {
     /// The number of the newest round.
     rounds: u64,
     last_round: Duration,
-    /// When the rounds so far would have ended at their mean interval.
+    /// Paces the rounds like a leaky bucket: each round moves this time forward by one interval.
     paced_until: Duration,
-    /// When a round last asked the store.
+    /// When a round last sent a call to the store.
     last_call: Option<Duration>,
-    /// This node's own statements that the store has yet to answer.
+    /// The number of this node's own calls to the store that have no reply yet.
     open_calls: usize,
     next_sweep: Duration,
     next_ledger_read: Duration,
@@ -199,12 +205,12 @@ pub(crate) struct Leases {
     /// True if the store was replaced after the last read of the ledger.
     has_new_store: bool,
     stranded: Arc<[StrandedLease]>,
-    /// What the disk has.
+    /// The state that was last saved to disk.
     saved: SavedLeases,
     /// True while strict limits are enforced like eventual ones.
     is_suspended: bool,
     is_closed: bool,
-    /// The calls that return all leases and have not succeeded yet.
+    /// The number of shutdown calls, which return the leases to the store, that have not succeeded yet.
     last_calls: usize,
     stats: LeaseStats,
     effects: Vec<LeaseEffect>,
@@ -256,7 +262,7 @@ impl Leases {
         }
     }
 
-    /// Continues from what the previous process has saved.
+    /// Restores the lease state that the previous process saved to disk.
     pub(crate) fn restore(&mut self, saved: SavedLeases, now: Now) {
         let claims = saved.claims.iter().cloned();
         let (stranded, returned): (Vec<_>, _) = claims.partition(Claim::can_strand);
@@ -297,7 +303,7 @@ impl Leases {
             LeaseInput::Forgotten => self.next_ledger_read = Duration::ZERO,
             LeaseInput::Drain => {
                 self.holder.is_draining = true;
-                // Peers cannot ask a process that has left what its requests have reserved.
+                // Report every lease now, because peers cannot poll a process after it has left.
                 for counter in self.own.keys() {
                     self.due.insert(Arc::clone(counter));
                 }
@@ -307,7 +313,7 @@ impl Leases {
         self.begin_round(usage, now);
     }
 
-    /// Does what is due. Must be called every few milliseconds.
+    /// Expires waits, renews leases and starts the next round. Call this every few milliseconds.
     pub(crate) fn tick(&mut self, usage: &dyn KnownUsage, now: Now) {
         if self.is_closed {
             return;
@@ -348,7 +354,7 @@ impl Leases {
         self.effects.push(LeaseEffect::Send { to, message });
     }
 
-    /// Returns the lease of a counter that a request uses.
+    /// Marks a counter's lease as active and returns it. An empty lease is created on first use.
     fn activate(&mut self, counter: &Arc<Counter>, now: Now) -> &mut OwnLease {
         let entry = self.own.entry(Arc::clone(counter.text()));
         let lease = entry.or_insert_with(|| OwnLease::new(Arc::clone(counter), now.mono));
@@ -381,7 +387,7 @@ impl Leases {
         self.on_call_reply(Route::Store, round, result, usage, now);
     }
 
-    /// Returns true while the store may lack leases of sites that this node remembers.
+    /// Returns true while a replaced store has yet to be compared with this node's copy of the sites' leases.
     fn awaits_ledger(&self) -> bool {
         self.has_new_store && !self.router.store_is_away
     }
@@ -402,7 +408,7 @@ impl Leases {
             .stranded
             .into_iter()
             .partition(|it| it.claim.holder == self.holder.origin);
-        // A restore has brought back leases that this process had returned.
+        // A database restore has brought back leases that this process had returned, so report them again.
         for id in own.iter().filter_map(|it| it.claim.counter.parse().ok()) {
             self.activate(&self.table.counter(&id), now).is_stored = false;
         }
@@ -425,14 +431,16 @@ impl Leases {
         if std::mem::replace(&mut self.is_suspended, is_suspended) != is_suspended {
             self.table.suspend_leases(is_suspended);
             if is_suspended {
-                tracing::warn!("cannot get leases: strict limits are eventual for now")
+                tracing::warn!(
+                    "cannot get leases: strict limits are eventual for now, and can be exceeded"
+                )
             } else {
                 tracing::info!("strict limits are leased again")
             }
         }
     }
 
-    /// Queues the leases that are due by time, and removes what is no longer needed.
+    /// Queues the leases that need renewal or are not stored yet, and removes the returned ones.
     fn sweep(&mut self, now: Now) {
         let has_store = !self.router.store_is_away || self.router.relay.is_some();
         self.own.retain(|counter, lease| {
@@ -464,7 +472,8 @@ impl Leases {
         }
     }
 
-    /// Returns all leases: to the store, and in case that fails to the peers and the next process.
+    /// Returns all leases to the store. In case that fails, it also reports them to the peers and saves them
+    /// for the next process.
     fn close(&mut self, now: Now) {
         self.round = None;
         for mut lease in std::mem::take(&mut self.own).into_values() {
@@ -496,7 +505,7 @@ impl Leases {
     }
 }
 
-/// What the status of the cluster shows.
+/// Accessors for the cluster status.
 impl Leases {
     pub(crate) fn stats(&self) -> LeaseStats {
         self.stats
@@ -506,7 +515,7 @@ impl Leases {
         Arc::clone(&self.stranded)
     }
 
-    /// Returns true if there are too many leases to grant further ones without the store.
+    /// Returns true if there are too many leases to track, so that none can be granted without the store.
     pub(crate) fn is_full(&self) -> bool {
         self.ledger.is_truncated || self.known.is_full()
     }
@@ -526,7 +535,7 @@ impl Leases {
         self.is_suspended
     }
 
-    /// Returns what was leased, at the last refill, to processes from which it cannot be recalled.
+    /// Returns the amount that unreachable processes had leased at the last refill, which cannot be recalled.
     pub(crate) fn unreachable_amount(&self, counter: &str) -> u64 {
         let others = self
             .own
@@ -537,7 +546,8 @@ impl Leases {
         escrow::sum(unreachable.map(|other| other.amount))
     }
 
-    /// Returns what this process has left of a lease, and the leases of others at its last refill.
+    /// Returns the unused amount of this process's lease, and the leases of other processes at its last
+    /// refill.
     pub(crate) fn of(&self, counter: &str, now: Now) -> (u64, &[OpenLease]) {
         let lease = self.own.get(counter);
         lease.map_or((0, &[]), |lease| (lease.unused(now), &lease.others))

@@ -1,4 +1,9 @@
-//! The lease of this process on one limit: how large it should be, and when it has to change.
+//! Sizes the lease of this process on one strict limit.
+//!
+//! A larger lease saves round trips, but a crash strands its unused part. So the spare amount is at most 2 %
+//! of a limit of requests, tokens or money, and the lease is refilled when half of the spare is used. For
+//! example, a busy node with a budget of $1,000 leases up to $15 beyond its needs, and refills when $7.50 are
+//! left. It returns the lease after 10 s without requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,31 +19,31 @@ use crate::wait_list::WaitList;
 /// The unused part of a lease is at most the limit divided by this: 2 %.
 const SPARE_DIVISOR: u64 = 50;
 
-/// Within that, a lease has room for so many requests at least.
+/// A lease has spare room for at least this many requests, as far as `SPARE_DIVISOR` allows.
 const SPARE_REQUESTS: u64 = 8;
 
-/// Until about so many requests have used it, the unused part of a lease is at most one reservation. A node
-/// that is lost after a few requests then strands little.
+/// Until about this many requests have used a lease, its unused part is at most one reservation. So a node
+/// that fails after a few requests strands little.
 const SLOW_START_REQUESTS: u32 = 16;
 
 /// A lease without requests for this long is returned.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a node leases nothing ahead of need after any node has lacked a lease.
+/// How long a node leases no spare amount after any node has run short of the limit.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
 
-/// This process, as the author of claims.
+/// The identity under which this process makes its claims.
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) origin: Origin,
     pub(super) node: Arc<str>,
-    /// The version of the last claim to any limit.
+    /// The version of this process's latest claim. All limits share one sequence.
     pub(super) version: u64,
-    /// True if the process is about to end, so that it leases nothing ahead of need.
+    /// True if the process is about to end, so that it leases no spare amount.
     pub(super) is_draining: bool,
 }
 
-/// A request whose result is not known yet.
+/// A lease request whose result has not arrived yet.
 #[derive(Debug)]
 pub(super) struct PendingLease {
     pub(super) request: LeaseRequest,
@@ -49,15 +54,15 @@ pub(super) struct PendingLease {
 #[derive(Debug)]
 pub(super) struct OwnLease {
     pub(super) counter: Arc<Counter>,
-    /// What admission goes by. It never exceeds a claim that others may take for the newest.
+    /// The lease that admission enforces. It never exceeds any claim that other nodes may consider current.
     lease: Lease,
     pub(super) pending: Option<PendingLease>,
     pub(super) waiters: WaitList,
-    /// The amount that others may take to be leased.
+    /// The largest amount that other nodes may believe this process has leased.
     claimed: u64,
-    /// False if the store lacks the result of the last request.
+    /// False if the store does not have the result of the last lease request.
     pub(super) is_stored: bool,
-    /// The lease is refilled when no more than this is unused.
+    /// The lease is refilled when its unused amount falls to this value; `None` if it has no spare.
     refill_at: Option<u64>,
     /// The leases of other processes, as of the last request.
     pub(super) others: Vec<OpenLease>,
@@ -119,8 +124,8 @@ impl OwnLease {
             || self.has_unreported_usage(unused, now)
     }
 
-    /// Usage leaves a sliding window earlier than the lease that it came from. So the store has to learn
-    /// of it soon, or a crash would strand it beside the unused part.
+    /// Returns true if the store should get this node's usage of a sliding window soon. Usage expires earlier
+    /// than the lease that it came from, so a crash would strand unreported usage for too long.
     fn has_unreported_usage(&self, unused: u64, now: Now) -> bool {
         let counter = &self.counter;
         counter.id().slides() && {
@@ -143,12 +148,13 @@ impl OwnLease {
         is_settled && self.waiters.is_empty() && now.mono >= self.active_at + IDLE_AFTER
     }
 
-    /// The most that may be leased beyond what requests need. A crash strands it.
+    /// Returns the largest spare amount that may be leased beyond what requests need. A crash strands it.
     fn max_spare(&self, held: u64, holder: &Holder, now: Now) -> u64 {
         let most = self.limit() / SPARE_DIVISOR;
         match self.counter.id().unit {
             _ if holder.is_draining || now.mono >= self.active_at + IDLE_AFTER => 0,
-            // Slots expire soon after a crash, and their number varies with the load.
+            // A `concurrent` lease may have more spare: it expires soon after a crash, and varies with the
+            // load.
             Unit::Concurrent => most.max(held),
             _ if most < self.waiters.last_amount() => 0,
             _ if self.is_starting() => self.waiters.last_amount(),
@@ -183,7 +189,7 @@ impl OwnLease {
         };
         counter.set_lease(Some(self.lease.clone()));
         self.pending = None;
-        // Requests may have been admitted until the line above.
+        // Read the usage again: requests may have been admitted until `set_lease` took effect.
         let in_use = self.in_use(now);
         let leased = self.lease.amount.max(in_use);
         self.claimed = self.claimed.max(leased);
@@ -205,7 +211,7 @@ impl OwnLease {
         claim
     }
 
-    /// Makes a claim count for as long as usage at `until` would.
+    /// Extends a claim's expiry to when usage at the time `until` would leave the window.
     fn extend(&self, claim: &mut Claim, until: Timestamp) {
         let id = self.counter.id();
         if id.slides() {
@@ -224,14 +230,14 @@ impl OwnLease {
             .served
             .saturating_add(u32::try_from(requests).unwrap_or(u32::MAX));
         let most = self.max_spare(in_use, holder, now);
-        // Requests that end add to the unused part, which should not make it too large at once.
+        // Stay a quarter below the maximum, because requests that end add to the unused part.
         let most = if self.is_starting() {
             most
         } else {
             most - most / 4
         };
         let unused = if self.is_contended(now) {
-            // Otherwise each of two nodes could keep a part of what either of them needs.
+            // Keep no spare under contention, or two nodes could each hold a part of what one request needs.
             self.waiters.woken()
         } else {
             most.saturating_add(waiting)
@@ -278,7 +284,8 @@ impl OwnLease {
         request
     }
 
-    /// Lets requests use what was granted. `claimed` is what the grantor has recorded.
+    /// Applies a grant, so that requests can use it. `claimed` is the amount that the store or the peers
+    /// recorded.
     pub(super) fn accept(
         &mut self,
         pending: &PendingLease,

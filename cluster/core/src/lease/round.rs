@@ -1,7 +1,10 @@
-//! One round changes a batch of leases. A process runs one at a time.
+//! Changes leases in batches, called rounds. A process runs one round at a time.
 //!
-//! Usually a round is one call to the store. It polls the peers first if it recalls their leases, or
-//! if the store may lack their claims. Without the store, the poll alone decides.
+//! Usually a round is one call to the store. It first polls the peers if it recalls their leases, or if the
+//! store may lack their claims. Without the store, the poll alone decides. A failed round is abandoned, and
+//! the claims of the next round replace whatever it wrote.
+//!
+//! For example, 1,200 leases that are due for renewal take 3 rounds of at most 500, about 60 ms apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,36 +29,36 @@ const POLLED_CLAIMS: usize = 2_000;
 /// Mean interval between rounds: at most 17 transactions a second.
 const MEAN_ROUND_INTERVAL: Duration = Duration::from_millis(60);
 
-/// The same while requests wait, on a node with fewer than [`MANY_LEASES`].
+/// The mean interval between rounds while requests wait, on a node with fewer than [`MANY_LEASES`] leases.
 const URGENT_INTERVAL: Duration = Duration::from_millis(5);
 const MANY_LEASES: usize = 2_000;
 
-/// So many rounds for waiting requests may follow each other without a pause.
+/// The most rounds for waiting requests that may follow each other without a pause.
 const MAX_ROUND_BURST: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Round {
     pub(super) route: Route,
-    /// `asked` is empty if there was no poll.
+    /// The poll that was sent to the peers. Its `asked` is empty if the round needed no poll.
     poll: LeasePoll,
-    /// The peers that have yet to answer.
+    /// The polled peers that have not replied yet.
     awaited: BTreeSet<Origin>,
-    /// The members according to those that have.
+    /// The names of all members that the peers have listed in their replies.
     named: BTreeSet<String>,
-    /// True if one of them, or this node, has a complete copy of the ledger.
+    /// True if this node or a peer that has replied has a complete copy of the ledger.
     has_ledger: bool,
-    /// True if the poll has asked about all limits of the round.
+    /// True if the poll covered all limits of the round, and not only the recalled ones.
     is_verified: bool,
     counters: Vec<Arc<str>>,
-    /// The claims of other processes in the call; `None` before the call.
+    /// The claims of other processes that the store call reports; `None` until the call is sent.
     reports: Option<Vec<Claim>>,
     /// When the poll or the call was sent.
     sent_at: Duration,
 }
 
 impl Round {
-    /// Returns what the replicated counters have of each process. Polled ones report their reservations
-    /// themselves.
+    /// Returns each process's usage from the replicated counters. Reservations of polled processes are left
+    /// out, because their claims include them.
     fn totals(&self, request: &LeaseRequest, usage: &dyn KnownUsage) -> BTreeMap<Origin, u64> {
         let counted = usage
             .by_process(&request.claim.counter, &request.epochs)
@@ -130,7 +133,7 @@ impl Leases {
         self.continue_after_poll(usage, now);
     }
 
-    /// Returns the limits of the next round, and those of them whose leases it recalls.
+    /// Returns the counters of the next round, and the subset whose leases it recalls from the peers.
     fn next_batch(&mut self, polls_all: bool, now: Now) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let most_polled =
             (POLLED_CLAIMS / self.router.fleet.reachable.len().max(1)).min(MAX_ROUND_LEASES);
@@ -184,14 +187,15 @@ impl Leases {
             round.awaited.remove(&from);
             round.named.extend(members);
             round.has_ledger |= ledger.is_complete;
-            // Without sites there is nothing more to learn, so the peer may leave.
+            // Without sites, a peer's complete ledger has nothing more to copy, so this node's is complete
+            // too.
             self.ledger.is_complete |=
                 round.route == Route::Peers && ledger.is_complete && !ledger.has_sites;
             self.ledger.merge(ledger.site_totals, now.mono);
         }
     }
 
-    /// Goes on with a round whose poll is complete.
+    /// Continues the round once all polled peers have replied: calls the store, or decides without it.
     pub(super) fn continue_after_poll(&mut self, usage: &dyn KnownUsage, now: Now) {
         let is_polled = |round: &mut Round| round.reports.is_none() && round.awaited.is_empty();
         let Some(mut round) = self.round.take_if(is_polled) else {
@@ -271,7 +275,8 @@ impl Leases {
                 "the store was restarted or replaced: leases are checked with all nodes"
             );
             self.known.mark_unstored();
-            // The response may be that of a probe, while a round goes on that polled before the restore.
+            // This may be the reply to a probe. Abandon a running round too, because it polled before the
+            // restore.
             let round = round.or_else(|| self.round.take());
             return round.into_iter().for_each(|round| self.abandon(round, now));
         }
@@ -286,7 +291,7 @@ impl Leases {
         }
     }
 
-    /// Applies the grants of the store or, without any, those that the poll allows.
+    /// Applies the store's `grants`. If they are `None`, computes the grants from the replies to the poll.
     fn finish(
         &mut self,
         round: &Round,
@@ -321,8 +326,8 @@ impl Leases {
         }
     }
 
-    /// Lowers a grant by the usage that the store lacks of processes that were not polled: those of an
-    /// earlier version, or those that had ended before a restore.
+    /// Lowers a grant by usage that the store may lack. That is the usage of processes that were not polled,
+    /// because they run an earlier version or ended before a restore.
     fn verify(
         &self,
         round: &Round,
@@ -334,7 +339,7 @@ impl Leases {
         let asked = &round.poll.asked;
         let mut totals = round.totals(request, usage);
         totals.retain(|process, _| !asked.contains(process));
-        // The store has the newer word on the leases of the others, so only their usage is added here.
+        // The store has newer data on the peers' leases, so take only the usage from their claims.
         let claims = self.known.of(&request.claim.counter, now);
         let claims = claims.filter(|(claim, _)| asked.contains(&claim.holder));
         let used = request
@@ -364,7 +369,7 @@ impl Leases {
         } else if is_overdue {
             self.router.note_failure(round.route);
             self.router.stalled_since.get_or_insert(now.mono);
-            // The store always responds in the end, and a late lease is better than none.
+            // Keep waiting for the store unless another route exists: a late lease is better than none.
             let is_lost = round.route != Route::Store && now.mono >= round.sent_at + POLL_TIMEOUT;
             is_lost || !self.waiters.is_empty() && self.router.choose(now.mono).is_some()
         } else {
@@ -375,7 +380,7 @@ impl Leases {
         }
     }
 
-    /// Leaves the leases of a round to the next one, whose claims replace whatever this one wrote.
+    /// Gives up a round and queues its leases again. The next round's claims replace whatever this one wrote.
     fn abandon(&mut self, round: Round, now: Now) {
         self.router.stalled_since.get_or_insert(now.mono);
         for counter in round.counters {

@@ -1,4 +1,9 @@
 //! Chooses where leases come from: the store, the store through a peer, or all peers together.
+//!
+//! A node calls the store directly while it can. After a failure it probes the store and one peer every 200
+//! ms, and relays its calls through a peer that reaches the store. If none does, the peers grant leases
+//! together, which needs every node that may be alive. For example, 3 nodes without the store keep getting
+//! leases. If 1 of them also goes silent, the other 2 get none, because it may be spending the same budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,7 +11,7 @@ use std::time::Duration;
 use super::{LEASE_VALIDITY, POLL_TIMEOUT};
 use crate::origin::Origin;
 
-/// How long the store or a nearby peer may take before this node tries another way.
+/// How long the store or a nearby peer may take to reply before this node tries another route.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How often a node without the store tries to reach it, directly and through one peer.
@@ -19,7 +24,7 @@ pub struct Fleet {
     pub(crate) reachable: BTreeMap<Origin, String>,
     /// The names of all nodes that may be alive, this one included.
     pub(crate) members: BTreeSet<String>,
-    /// True if the heartbeats in the store were read, so that `members` lacks no node.
+    /// True if the heartbeats in the store were read, so that `members` lists every node.
     pub(crate) is_complete: bool,
     /// The names of nodes that have shut down.
     pub(crate) departed: BTreeSet<String>,
@@ -32,7 +37,7 @@ pub struct Fleet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Store,
-    /// The store, through this peer.
+    /// Leases come from the store, through this peer.
     Relay(Origin),
     /// Every node that may be alive confirms each lease.
     Peers,
@@ -41,20 +46,21 @@ pub(super) enum Route {
 #[derive(Debug, Default)]
 pub(super) struct Router {
     pub(super) fleet: Fleet,
-    /// The members according to an earlier process or to peers, until the heartbeats are read.
+    /// The members that an earlier process or the peers have listed. They count until the heartbeats are
+    /// read.
     pub(super) inherited: BTreeSet<String>,
     /// True if this node's last call to the store has failed or is overdue.
     pub(super) store_is_away: bool,
-    /// A peer that reaches the store.
+    /// A peer that reaches the store, and relays calls while this node cannot.
     pub(super) relay: Option<Origin>,
     store_id: Option<u64>,
-    /// Until then the store may lack claims that peers have.
+    /// Until this time, the store may lack claims that peers have, so each round polls them first.
     verify_until: Duration,
-    /// After a start without the store: until then, peers are still storing their claims.
+    /// After a start without the store, peers may still be writing their claims to it until this time.
     catching_up_until: Duration,
-    /// Peers that have not answered a poll, and until when they are left out.
+    /// Peers that did not reply to a poll, each with the time until which polls skip it.
     pub(super) silent: BTreeMap<Origin, Duration>,
-    /// After peers have named a node that this one does not reach: when to ask them again.
+    /// The earliest time to poll the peers for leases again, after a poll could not grant any.
     peers_retry_at: Duration,
     /// Since when every attempt to get a lease has failed.
     pub(super) stalled_since: Option<Duration>,
@@ -100,7 +106,7 @@ impl Router {
         }
     }
 
-    /// Returns true if these peers and this node are all known members, and all `named` ones.
+    /// Returns true if `peers` and this node include every known member and every node in `named`.
     fn are_all(&self, peers: &[Origin], named: &[String]) -> bool {
         let names = peers.iter().filter_map(|it| self.fleet.reachable.get(it));
         let names: BTreeSet<&String> = names.collect();
@@ -114,12 +120,12 @@ impl Router {
         // An inherited list may be old, so most of the configured nodes have to take part too.
         let is_majority =
             self.fleet.is_complete || (names.len() as u64 + 1) * 2 > self.fleet.configured;
-        // This node is the one that remains.
+        // Exactly one member is not among the peers: this node itself.
         others.len() == 1 && is_majority
     }
 
-    /// Returns true if the peers that have answered a poll may grant leases. `named`: the members
-    /// according to them.
+    /// Returns true if the `peers` that replied to a poll may grant leases without the store. `named` has the
+    /// members that they listed.
     pub(super) fn confirm(
         &mut self,
         peers: &[Origin],
@@ -129,15 +135,15 @@ impl Router {
     ) -> bool {
         let is_known = !named.is_empty() || !self.members().is_empty();
         let is_unanimous = is_known && has_ledger && self.are_all(peers, &named);
-        match is_unanimous {
-            true if !self.fleet.is_complete => self.inherited.extend(named),
-            true => {}
-            false => self.peers_retry_at = now + PROBE_EVERY,
+        if !is_unanimous {
+            self.peers_retry_at = now + PROBE_EVERY;
+        } else if !self.fleet.is_complete {
+            self.inherited.extend(named);
         }
         is_unanimous
     }
 
-    /// Returns true if the store may lack claims, so that peers have to be asked for theirs first.
+    /// Returns true if the store may lack claims, so that a round must poll the peers for their claims first.
     pub(super) fn must_verify(&self, now: Duration) -> bool {
         let is_unsure = self.store_is_away || self.store_id.is_none();
         is_unsure || now < self.verify_until
@@ -155,7 +161,7 @@ impl Router {
             self.catching_up_until = now + POLL_TIMEOUT;
         }
         if before != Some(store_id) || self.store_is_away {
-            // All leases are renewed within this time.
+            // Within `LEASE_VALIDITY`, every lease that is in use is renewed and so reaches the store.
             self.verify_until = now + LEASE_VALIDITY;
         }
         match route {
@@ -178,7 +184,7 @@ impl Router {
         now.saturating_sub(self.stalled_since.unwrap_or(now))
     }
 
-    /// How long a response may take.
+    /// Returns the timeout for a poll or a call, which grows with the round trip to the peers.
     pub(super) fn patience(&self) -> Duration {
         (ROUTE_TIMEOUT + self.fleet.round_trip * 2).min(POLL_TIMEOUT / 2)
     }

@@ -1,9 +1,13 @@
-//! Keeps the leases that the store grants to sites in view of those that nodes grant without it.
+//! Keeps leases that the store grants to edge sites consistent with leases that nodes grant without the
+//! store.
 //!
-//! The node that serves a site's call vouches for it. Before the call, it stores the claims that it has
-//! confirmed to peers. After the call, and before the site learns of its lease, it takes the new totals
-//! into its copy of the ledger, where every later poll finds them. If it has confirmed another claim in
-//! between, neither lease has seen the other, and the site has to ask again.
+//! The node that serves a site's call coordinates the two. Before the call, it stores the claims that it has
+//! confirmed to peers. After the call, and before the site receives its lease, it adds the new totals to its
+//! copy of the ledger, where every later poll finds them. If it confirmed another claim in between, neither
+//! lease accounts for the other, and the site must retry.
+//!
+//! For example, $10 are left. The store grants a site $8 while a peer without the store claims $8 from this
+//! node. The site's call fails, so the site never uses its $8.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +63,7 @@ impl Leases {
         self.effects.push(LeaseEffect::Wake { id, result });
     }
 
-    /// Decides a request by the claims of the peers and the copy of the ledger.
+    /// Computes the grant for a lease request from the peers' claims and this node's copy of the ledger.
     pub(super) fn decide_without_store(
         &self,
         request: &LeaseRequest,
@@ -73,7 +77,7 @@ impl Leases {
         else {
             return request.decide(usage, claims);
         };
-        // The total includes the usage of each site.
+        // The ledger's total already includes each site's usage, so combine the sites under its holder.
         let of_sites = usage.extract_if(.., |holder, _| holder.boot == SITE_BOOT);
         let used = sum(of_sites.map(|(_, amount)| amount));
         usage.insert(sites.holder, used);

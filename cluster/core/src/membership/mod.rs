@@ -51,7 +51,7 @@ pub(crate) const DATAGRAM_BYTES: usize = 1_340;
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// Ping numbers that one call of `Membership::ping_numbers` reserves.
 pub(crate) const RESERVED_PINGS: u8 = 4;
-/// How long after a member went down it is contacted at the short interval.
+/// How long after a member went down this node keeps trying to contact it at the shorter interval.
 const RECENTLY_DOWN_WINDOW: Duration = Duration::from_secs(600);
 
 /// The member list of one node.
@@ -66,7 +66,7 @@ pub(crate) struct Membership {
     excluded: BTreeSet<Origin>,
     /// Links to processes that gossip has not reported yet, and when data last arrived on them.
     early_links: BTreeMap<NodeKey, (Origin, Duration)>,
-    /// Notices of processes that gossip has not reported yet.
+    /// Drain and leave notices from processes that gossip has not reported yet.
     early_notices: BTreeSet<Notice>,
     rng: StdRng,
     effects: Vec<MembershipEffect>,
@@ -118,7 +118,6 @@ impl Membership {
         self.join.set_seeds(seeds);
     }
 
-    /// Handles a decrypted datagram.
     pub(crate) fn on_datagram(&mut self, bytes: &[u8], now: Duration) {
         if self.begin(now) {
             self.packet(bytes, false, now);
@@ -206,7 +205,7 @@ impl Membership {
         self.excluded.insert(origin);
     }
 
-    /// Returns true if the process was excluded.
+    /// Makes an excluded process a member again. Returns true if it was excluded.
     pub(crate) fn include(&mut self, origin: Origin) -> bool {
         self.excluded.remove(&origin)
     }
@@ -258,6 +257,7 @@ impl Membership {
 
     /// Lifeguard's local health: 0 if this node is on time. It grows by one, up to 8, each time the
     /// node is late and falls by one after every 10 s on time.
+    #[cfg(test)]
     pub(crate) fn local_health(&self) -> u32 {
         self.swim.health()
     }
@@ -267,9 +267,9 @@ impl Membership {
         self.swim.wrapped_peers()
     }
 
-    /// Records that this node did not run for the duration `late`. Its timers are postponed by as
-    /// much, so that no member is suspected because of a response that this node could not read.
-    /// Lateness that shows in overdue timers is noted without this call.
+    /// Records that this process was paused for the duration `late`. Its timers are postponed by that much,
+    /// so that no member is suspected because its response was not read. Overdue timers reveal a pause
+    /// without this call.
     pub(crate) fn note_lateness(&mut self, late: Duration, now: Duration) {
         self.swim.note_lateness(late, now);
     }
@@ -302,7 +302,7 @@ impl Membership {
         self.swim.stats()
     }
 
-    /// Starts a call. Returns false if this node has left.
+    /// Advances the time at the start of each operation. Returns false if this node has left the cluster.
     fn begin(&mut self, now: Duration) -> bool {
         self.now = self.now.max(now);
         let overdue = self.swim.overdue(now);
@@ -363,9 +363,9 @@ impl Membership {
         {
             self.exchange_lists_with(*addr, now);
         }
-        // A member that gossip declares dead while its link lives has to learn that to rejoin. One
-        // that went down recently may be behind a partition, which should heal soon after the
-        // network.
+        // Contact dead members more often in two cases. A member whose link is alive must learn that gossip
+        // declared it dead, so that it rejoins. A member that went down recently may be behind a partition
+        // that has healed.
         let lost = |member: &Member| {
             member.gossip == State::Down
                 && (member.is_live()

@@ -4,6 +4,9 @@
 //! - Lost cells are sent again, starting from the last acknowledgement.
 //! - A slow peer gets fewer and newer cells instead of a backlog.
 //! - A batch after a gap is merged but not acknowledged, which makes the sender go back.
+//!
+//! For example, a sender has batches for the versions 0 to 10, 10 to 20 and 20 to 30, and the second is lost.
+//! The receiver merges the third but acknowledges only 10, so the sender resends the cells after version 10.
 
 mod lag;
 mod send_progress;
@@ -24,11 +27,11 @@ use crate::origin::Origin;
 /// Most unacknowledged batches of one origin.
 const MAX_UNACKNOWLEDGED_BATCHES: usize = 8;
 
-/// Most batches per call that claim no versions. They are never acknowledged, so [`MAX_UNACKNOWLEDGED_BATCHES`] does
-/// not bound them.
+/// The most batches per call that advance no version. They are never acknowledged, so
+/// [`MAX_UNACKNOWLEDGED_BATCHES`] does not bound them.
 const UNCLAIMED_BATCHES: usize = 1;
 
-/// Most origins that are relayed over one link, and for how long after a request.
+/// The most origins whose cells are relayed over one link.
 pub(crate) const MAX_RELAYED_ORIGINS: usize = 8;
 const RELAYED_FOR: Duration = Duration::from_secs(2);
 
@@ -41,7 +44,7 @@ pub(crate) trait CellEncoder {
 /// The effect of a received batch on the sequence of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchReceipt {
-    /// An earlier batch is missing.
+    /// True if an earlier batch of this origin is missing.
     pub(crate) gap: bool,
     /// The version up to which all cells of the origin have arrived, if this batch completed it.
     pub(crate) seen: Option<u64>,
@@ -53,8 +56,8 @@ pub(crate) struct LinkSync {
     me: Origin,
     peer: Origin,
     out: BTreeMap<Origin, SendProgress>,
-    /// The version up to which batches arrived without a gap. It may be ahead of the store's
-    /// version.
+    /// For each origin, the version up to which batches arrived without a gap. It may be ahead of the
+    /// `CellStore`.
     chained: BTreeMap<Origin, u64>,
     /// Versions of batches that were acknowledged but not merged, so that they are not sent again.
     declined: BTreeMap<Origin, u64>,
@@ -63,10 +66,10 @@ pub(crate) struct LinkSync {
     asked: bool,
     /// Origins that the first digest requested and that are not completely sent yet.
     first: BTreeSet<Origin>,
-    /// Origins to which the peer has no link, and until when their cells are forwarded.
+    /// Origins to which the peer has no link. Their cells are forwarded until `relayed_until`.
     relayed: Vec<Origin>,
     relayed_until: Duration,
-    told_caught_up: bool,
+    has_sent_caught_up: bool,
     lag: WindowMax,
 }
 
@@ -83,7 +86,7 @@ impl LinkSync {
             first: BTreeSet::new(),
             relayed: Vec::new(),
             relayed_until: Duration::ZERO,
-            told_caught_up: false,
+            has_sent_caught_up: false,
             lag: WindowMax::default(),
         }
     }
@@ -95,12 +98,13 @@ impl LinkSync {
             .get(&self.me)
             .is_some_and(|ver| *ver > store.seen(self.me))
         {
-            // The peer claims a version that does not exist, so its claim cannot be trusted.
+            // The peer reports a version that this process has not published, so ignore it and send all own
+            // cells.
             has.remove(&self.me);
         }
         let first = !std::mem::replace(&mut self.asked, true);
         for (origin, cells) in store.origins() {
-            // An origin without cells is not sent: a peer that has removed it need not learn of it.
+            // Skip the peer's own cells, and origins without cells, which the peer may have removed already.
             if origin == self.peer || origin != self.me && cells.is_empty() {
                 continue;
             }
@@ -112,7 +116,8 @@ impl LinkSync {
             }
             let versioned = cells.seen() > known.unwrap_or(0);
             let unversioned = known.is_none() && !cells.page(None, 1, false).is_empty();
-            // These cells can grow without a new version.
+            // Totals and the cells of this node's earlier processes can grow without a new version, so send
+            // them all.
             let past =
                 first && (self.is_predecessor(origin) || origin == TOTALS) && !cells.is_empty();
             if !versioned && !unversioned && !past {
@@ -153,7 +158,7 @@ impl LinkSync {
         }
     }
 
-    /// Sends the cells between two versions of an earlier process of this node, which has no links.
+    /// Sends the cells from version `known` to `head` of an earlier process of this node, which has no links.
     pub(crate) fn forward(&mut self, origin: Origin, known: u64, head: u64) {
         if self.asked {
             let out = self.out.entry(origin);
@@ -239,7 +244,7 @@ impl LinkSync {
         self.out.retain(|origin, out| {
             *origin == me || self.relayed.contains(origin) || out.is_wanted(store.origin(*origin))
         });
-        // The cells of an origin may have expired meanwhile.
+        // Stop waiting for origins whose cells have all expired in the meantime.
         let out = &self.out;
         self.first.retain(|origin| out.contains_key(origin));
         batches
@@ -247,8 +252,8 @@ impl LinkSync {
 
     /// Returns true once, when everything that the peer's first digest requested has been sent.
     pub(crate) fn take_caught_up(&mut self) -> bool {
-        let now = self.asked && self.first.is_empty() && !self.told_caught_up;
-        self.told_caught_up |= now;
+        let now = self.asked && self.first.is_empty() && !self.has_sent_caught_up;
+        self.has_sent_caught_up |= now;
         now
     }
 
@@ -297,7 +302,6 @@ impl LinkSync {
             .collect()
     }
 
-    /// Handles an acknowledgement.
     pub(crate) fn acked(&mut self, origin: Origin, ver: u64, now: Duration) {
         if let Some(out) = self.out.get_mut(&origin)
             && let Some(took) = out.acked(ver, now)
@@ -306,7 +310,7 @@ impl LinkSync {
         }
     }
 
-    /// Goes back to the last acknowledgement of each origin whose next one is overdue.
+    /// Rewinds to the last acknowledged version of each origin whose next acknowledgement is overdue.
     pub(crate) fn resend_overdue(&mut self, now: Duration) {
         let patience = Duration::from_secs(1).max(self.lag.largest(now) * 2);
         for out in self.out.values_mut() {
@@ -316,8 +320,8 @@ impl LinkSync {
         }
     }
 
-    /// The longest time from sending to acknowledgement within the last seconds. A batch in flight
-    /// counts as soon as it takes longer.
+    /// Returns the longest recent time from sending a batch to its acknowledgement. A batch in flight counts
+    /// once it has taken longer than that.
     pub(crate) fn lag(&self, now: Duration) -> Option<Duration> {
         let waiting = self.out.get(&self.me).and_then(|out| out.waiting(now));
         match self.lag.known(now) {
@@ -331,7 +335,7 @@ impl LinkSync {
         self.lag.largest(now)
     }
 
-    /// The version up to which this process's cells were sent; `None` before the peer has asked.
+    /// Returns the version up to which this process's cells were sent; `None` before the peer's first digest.
     pub(crate) fn sent_version(&self) -> Option<u64> {
         self.out.get(&self.me).map(SendProgress::cursor)
     }

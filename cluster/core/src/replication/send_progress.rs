@@ -7,7 +7,7 @@ use crate::cell::{CellKey, CellState, OriginCells};
 use crate::message::{CellBatch, WireCell};
 use crate::origin::Origin;
 
-/// Shortest interval between two rewinds.
+/// The shortest interval between two rewinds, which resend all cells after the last acknowledged version.
 const REWIND_EVERY: Duration = Duration::from_millis(200);
 
 /// How far one origin's cells were sent to one peer.
@@ -18,15 +18,15 @@ pub(super) struct SendProgress {
     claimed: u64,
     /// The version of the last cell sent. Ahead of `claimed` until the head is reached.
     cursor: u64,
-    /// The claimed version and the send time of each unacknowledged batch.
+    /// For each unacknowledged batch: the version that it reaches, and when it was sent.
     unacked_batches: VecDeque<(u64, Duration)>,
     rewound: Option<Duration>,
-    /// The version at which sending ends. For other origins, the version at the time of the
-    /// request.
+    /// The version at which sending ends: `u64::MAX` for own cells, and otherwise the newest version when the
+    /// peer requested them.
     goal: u64,
     unversioned: Unversioned,
-    /// True if the unversioned transfer includes all cells, because the store may have larger
-    /// totals.
+    /// True if the transfer of unversioned cells also includes the versioned ones, which may have grown
+    /// since.
     whole: bool,
 }
 
@@ -38,7 +38,6 @@ enum Unversioned {
     After(Option<CellKey>),
 }
 
-/// The next batch.
 #[derive(Debug)]
 pub(super) struct NextBatch {
     pub(super) from: u64,
@@ -73,12 +72,12 @@ impl SendProgress {
         }
     }
 
-    /// Goes on to a later version.
+    /// Raises the version at which sending ends to at least `goal`.
     pub(super) fn extend_to(&mut self, goal: u64) {
         self.goal = self.goal.max(goal);
     }
 
-    /// Schedules all cells to be sent without claiming their versions.
+    /// Schedules all cells to be sent in batches that advance no version.
     pub(super) fn send_whole(&mut self) {
         self.unversioned = Unversioned::After(None);
         self.whole = true;
@@ -111,8 +110,8 @@ impl SendProgress {
         })
     }
 
-    /// Returns the next batch. The claim is raised to the head only after all newer cells were
-    /// sent: a cell with a version beyond the head replaces an older one below it.
+    /// Returns the next batch. It reaches the head version only once all newer cells were sent, because a
+    /// cell with a version beyond the head may have replaced one below it.
     pub(super) fn next(&mut self, cells: &OriginCells, most: usize) -> NextBatch {
         let head = cells.seen();
         let from = self.claimed;
@@ -152,7 +151,7 @@ impl SendProgress {
         some
     }
 
-    /// Creates a batch that claims no versions. `head` is the version that the sender has reached.
+    /// Creates a batch that advances no version. `head` is the version that the sender has reached.
     pub(super) fn batch_without_claim(
         &self,
         origin: Origin,
@@ -168,9 +167,9 @@ impl SendProgress {
         }
     }
 
-    /// Handles the acknowledgement of all versions up to `ver`. Returns the longest time that one
-    /// of the acknowledged batches took. An acknowledgement without progress means that the peer
-    /// has noticed a gap, so the sender goes back to `ver`, even if that is below the previous one.
+    /// Handles the acknowledgement of all versions up to `ver`, and returns the longest time that an
+    /// acknowledged batch took. An acknowledgement without progress means that the peer noticed a gap, so the
+    /// sender rewinds to `ver`, even if that is below the previous acknowledgement.
     pub(super) fn acked(&mut self, ver: u64, now: Duration) -> Option<Duration> {
         if ver <= self.acked {
             if !self.unacked_batches.is_empty() {
@@ -201,7 +200,7 @@ impl SendProgress {
         Some(now.saturating_sub(*sent))
     }
 
-    /// Goes back if the oldest batch has been in flight for `patience` or longer. Returns how long.
+    /// Rewinds if the oldest batch has been in flight for `patience` or longer, and then returns its age.
     pub(super) fn give_up_waiting(
         &mut self,
         patience: Duration,

@@ -14,19 +14,21 @@ use crate::wait_list::NOBODY;
 
 /// Most claims that the hub accepts in one call.
 pub const CLAIMS_MAX: usize = 200;
-/// So many take half a second at 64 kbit/s, and hold the locks of the store only briefly.
+/// The most claims that a site sends in one call. That takes half a second at 64 kbit/s, and holds the
+/// store's locks only briefly.
 pub const CLAIMS_PER_ROUND: usize = 64;
-/// A round that requests wait for takes only so many others along.
+/// The most non-urgent claims that are added to a round for which requests are waiting.
 const EXTRA_CLAIMS: usize = 4;
-/// How often the leases without requests are checked, and how much each of them adds to that.
+/// The shortest interval between two checks of the leases that no request waits for.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 const SWEEP_PER_LEASE: Duration = Duration::from_micros(200);
-/// The same for claiming the shares that depend on use, which other sites and time change.
+/// The shortest interval between two refreshes of the leases whose share depends on the site's usage.
 const REFRESH_MIN: Duration = Duration::from_secs(300);
 const REFRESH_PER_LEASE: Duration = Duration::from_secs(10);
 
 impl SiteLeases {
-    /// The store may have lost claims, or the shares of the sites have changed.
+    /// Marks all leases to be claimed again, because the store may have lost claims or the sites' shares
+    /// changed.
     pub fn claim_all_again(&mut self) {
         self.leases
             .values_mut()
@@ -35,8 +37,8 @@ impl SiteLeases {
         self.next_schedule = Duration::ZERO;
     }
 
-    /// Another holder lacks a lease of this budget. A recall of the allowance means that another
-    /// installation has come or gone, which changes all shares.
+    /// Handles the hub's recall of a budget that another holder needs. A recall of the site's allowance means
+    /// that another installation has come or gone, which changes all shares.
     pub fn recall(&mut self, counter: &str, now: Now) {
         let Ok(id) = counter.parse::<CounterId>() else {
             return;
@@ -121,8 +123,8 @@ impl SiteLeases {
         self.due = due.into_iter().map(|(_, key)| key.clone()).collect();
     }
 
-    /// Applies the response to [`super::Step::claims`]; `None` if the call has failed. Correct the clock
-    /// by it first.
+    /// Applies the hub's response to [`super::Step::claims`], or `None` if the call failed. The caller must
+    /// correct the clock from the response first.
     pub fn finish_round(&mut self, response: Option<wire::LeaseResponse>, now: Now) {
         if let Some(response) = &response {
             self.finished_rounds += 1;
@@ -154,7 +156,8 @@ impl SiteLeases {
         }
     }
 
-    /// Claims the later periods of a budget again if what the site has earned has changed by a quarter.
+    /// Marks a budget's current and later leases to be claimed again if the site's usage-based share has
+    /// changed by more than a quarter.
     fn follow_use(&mut self, current: LeaseKey, earned: u64) {
         let last = (Arc::clone(&current.0), i64::MAX);
         for (_, lease) in self.leases.range_mut(current..=last) {

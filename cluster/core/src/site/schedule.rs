@@ -1,4 +1,4 @@
-//! Which budgets and periods a site leases.
+//! Selects the budgets and periods that an edge site leases in advance.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use super::SiteLeases;
 use super::lease::{SavedLease, SiteLease};
 use crate::time::Now;
 
-/// Most periods of one budget that are leased in advance, and most such leases in total.
+/// The most periods of one budget that are leased in advance.
 const PERIODS_MAX: i64 = 200;
 const LEASES_MAX: usize = 100_000;
-/// With so many leases, a site adds no more of the small shares of budgets that it does not use.
+/// Once a site has this many leases, it stops adding future periods of budgets that it does not use.
 const IDLE_LEASES_MAX: usize = 20_000;
 const SCHEDULE_EVERY: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,7 @@ const SCHEDULE_EVERY: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct SiteLimits {
     pub policy: Snapshot,
-    /// The entities of its own file, whose limits the hub does not know.
+    /// The entities from the site's own configuration file, whose limits the hub does not know.
     pub local: BTreeSet<(ScopeKind, Arc<str>)>,
 }
 
@@ -36,7 +36,7 @@ impl SiteLimits {
             .policy
             .base_scopes()
             .chain(keys.iter().flat_map(|key| key.scopes()));
-        // The keys of a person share limits.
+        // Skip duplicates, because the keys of one person share their limits.
         let mut seen = BTreeSet::new();
         scopes
             .flat_map(|scope| &scope.limits)
@@ -81,12 +81,12 @@ impl SiteLimits {
 }
 
 impl SiteLeases {
-    /// Adds the leases up to the end of `offline_for`, and removes those that have ended.
+    /// Adds leases for all periods within `offline_for`, and removes the leases that have ended.
     pub(super) fn schedule(&mut self, now: Now) {
         self.next_schedule = now.mono + SCHEDULE_EVERY;
         self.next_sweep = now.mono;
         let mut budgets = self.limits.budgets();
-        // End users are known only by their requests.
+        // Budgets of end users are not in the configuration, so take them from the leases in use.
         let of_users = self.leases.values().filter(|lease| {
             lease.counter.id().scope == ScopeKind::User
                 && lease.limit.is_some()
@@ -110,7 +110,8 @@ impl SiteLeases {
         self.update_and_remove(now);
     }
 
-    /// Adds the nearest periods first. Returns the number of those that it had to leave out.
+    /// Adds leases for the periods of `counters`, nearest first. Returns how many were left out for lack of
+    /// room.
     fn add_periods(&mut self, counters: Vec<Arc<Counter>>, most: usize, now: Now) -> u64 {
         let horizon = now
             .wall
@@ -124,7 +125,7 @@ impl SiteLeases {
         let mut open: Vec<_> = counters.into_iter().map(periods).collect();
         let mut missing = 0;
         for ahead in 0..PERIODS_MAX {
-            // The grant of the current period tells whether a budget is idle.
+            // The current period gets the larger bound, because its grant shows whether a budget is idle.
             let most = if ahead == 0 { LEASES_MAX } else { most };
             open.retain_mut(|(periods, counter)| {
                 let Some(period) = periods.next() else {
@@ -152,7 +153,7 @@ impl SiteLeases {
         let horizon = now
             .wall
             .plus(Duration::from_millis(self.terms.offline_for_ms));
-        // The periods of one budget follow each other.
+        // The leases of one budget are adjacent in the map, so its limit is looked up once.
         let mut budget = (Arc::<str>::default(), None);
         self.leases.retain(|key, lease| {
             if budget.0 != key.0 {

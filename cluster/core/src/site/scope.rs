@@ -22,14 +22,14 @@ pub struct SiteScope {
 pub struct Sites(pub HashMap<KeyHash, Arc<SiteScope>>);
 
 impl SiteScope {
-    /// Its name among the holders of leases.
+    /// Returns the site's name as a holder of leases, such as `site/berlin`.
     #[must_use]
     pub fn holder_name(&self) -> String {
         format!("site/{}", self.terms.name)
     }
 
-    /// Returns the owner of its usage and leases. Half of the key is derived from its name, so no site
-    /// can act as another one.
+    /// Returns the origin of the site's usage and leases. Half of the node key is derived from the site's
+    /// name, so no site can act as another.
     #[must_use]
     pub fn origin(&self, installation: u64) -> Origin {
         let name = KeyHash::new(self.terms.name.as_bytes()).0;
@@ -58,7 +58,7 @@ impl SiteScope {
     /// Returns true if the limits of this entity apply to requests of the site.
     #[must_use]
     pub fn covers(&self, policy: &Snapshot, kind: ScopeKind, entity: &str) -> bool {
-        // The hub does not know the providers in a site's own file.
+        // Allow unknown providers, because they may come from the site's own configuration file.
         let may_use = |provider| {
             self.providers.contains(provider) || policy.provider_named(provider).is_none()
         };

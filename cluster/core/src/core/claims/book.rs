@@ -1,4 +1,4 @@
-//! The open claims of all nodes in their common order, and the decision about this node's.
+//! Keeps the open claims of all nodes in one agreed order, and decides the claims of this node.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -12,16 +12,18 @@ use crate::core::{CounterSync, Now};
 use crate::message::RequestClaim;
 use crate::origin::NodeKey;
 
-/// Most requests of this node that wait for their peers. Further ones are decided by what is known.
+/// The most requests of this node that wait for their peers. Further requests are decided at once, from the
+/// known usage.
 pub(crate) const MAX_WAITING: usize = 4_096;
 
-/// Most claims of all nodes. Further ones of peers are ignored.
+/// The most open claims of all nodes together. Further claims from peers are ignored.
 pub(crate) const MAX_CLAIMS: usize = 65_536;
 
 /// A claim ends after this time even if its end is not reported.
 const LIFETIME: Duration = Duration::from_secs(1);
 
-/// Stamps follow the wall clock where they can, so that requests are served in the order of their arrival.
+/// The resolution of claim stamps. They follow the wall clock where possible, so that requests are served in
+/// the order of their arrival.
 const STAMPS_PER_MILLISECOND: u64 = 1_024;
 
 #[derive(Debug)]
@@ -29,14 +31,14 @@ pub(super) struct ClaimBook {
     me: NodeKey,
     /// The Lamport clock: the largest stamp that this node has made or received.
     clock: u64,
-    /// By stamp and node.
+    /// The open claims of all nodes, ordered by stamp and then by node.
     claims: BTreeMap<(u64, NodeKey), Claim>,
-    /// The requests of this node's claims, by stamp, and the reverse.
+    /// Maps the stamp of each own claim to its request ID. `stamps` is the reverse map.
     requests: BTreeMap<u64, u64>,
     stamps: BTreeMap<u64, u64>,
     /// This node's undecided claims, by stamp.
     waiting: BTreeMap<u64, Waiting>,
-    /// Stamps of this node whose end the peers have yet to learn.
+    /// The stamps of this node's ended claims that have not been sent to the peers yet.
     ended: Vec<u64>,
 }
 
@@ -49,26 +51,26 @@ struct Claim {
 #[derive(Debug)]
 struct Waiting {
     id: u64,
-    /// In the order of `Claim::amounts`.
+    /// The request's need of each limit, in the order of `Claim::amounts`.
     needs: Vec<ClaimNeed>,
     deadline: Duration,
 }
 
-/// The outcome for the request `id`.
+/// The outcome of the claim of one waiting request.
 #[derive(Debug)]
 pub(super) struct Decision {
     pub(super) id: u64,
     pub(super) outcome: ClaimOutcome,
-    /// True if the deadline has forced it.
+    /// True if the claim was decided because its deadline passed.
     pub(super) is_late: bool,
 }
 
-/// One counter during a decision.
+/// The running sums of one counter while claims are decided in stamp order.
 #[derive(Clone, Copy)]
 struct Tally {
     /// The usage of all nodes.
     total: u64,
-    /// The sum of the claims before the current one.
+    /// The sum of the claims with a smaller stamp than the claim being decided.
     older: u64,
 }
 
@@ -111,7 +113,7 @@ impl ClaimBook {
         self.stamps.insert(id, stamp);
     }
 
-    /// Returns the counters of the claim; `None` if there are too many claims.
+    /// Adds a peer's claim and returns its counters. Returns `None` if there are too many claims.
     pub(super) fn add_remote(
         &mut self,
         node: NodeKey,
@@ -156,7 +158,8 @@ impl ClaimBook {
         slots
     }
 
-    /// Ends a claim. Returns the counters on which a request of this node may have used it.
+    /// Ends a claim. If it was a confirmed claim of this node, returns its counters, whose usage must be
+    /// published.
     pub(super) fn remove(
         &mut self,
         stamp: u64,
@@ -182,7 +185,7 @@ impl ClaimBook {
         }
     }
 
-    /// Like [`Self::remove`], for the request `id`.
+    /// Ends the claim of the request `id`, and returns the counters to publish.
     pub(super) fn end_own(&mut self, id: u64, counters: &mut CounterSync) -> Vec<Slot> {
         let stamp = self.stamps.get(&id).copied();
         stamp.map_or_else(Vec::new, |stamp| self.remove(stamp, self.me, counters))
@@ -193,7 +196,7 @@ impl ClaimBook {
         self.remove_where(|of, _| of == node, counters);
     }
 
-    /// Like [`Self::remove`], for all claims whose end is overdue.
+    /// Ends all expired claims, and returns the counters to publish.
     pub(super) fn expire(&mut self, now: Duration, counters: &mut CounterSync) -> Vec<Slot> {
         self.remove_where(|_, claim| now >= claim.expires_at, counters)
     }
@@ -224,7 +227,7 @@ impl ClaimBook {
         std::mem::take(&mut self.ended)
     }
 
-    /// Returns the claims of this node with a larger stamp.
+    /// Returns this node's open claims whose stamp is larger than `stamp`.
     pub(super) fn own_after(&self, stamp: u64, counters: &CounterSync) -> Vec<RequestClaim> {
         let later = self.requests.range((Excluded(stamp), Unbounded));
         let claims = later.filter_map(|(stamp, _)| {
@@ -239,7 +242,7 @@ impl ClaimBook {
         claims.collect()
     }
 
-    /// Decides the claims of this node that all peers have `answered`, or whose deadline has come.
+    /// Decides this node's claims whose stamp is at most `answered`, or whose deadline has passed.
     pub(super) fn decide(
         &mut self,
         answered: u64,
@@ -286,7 +289,7 @@ impl ClaimBook {
 }
 
 impl Waiting {
-    /// Returns `None` while the outcome depends on older claims.
+    /// Decides one claim. Returns `None` if it must keep waiting for older claims to end.
     fn decide(
         &self,
         tallies: impl Iterator<Item = Tally> + Clone,

@@ -1,17 +1,19 @@
-//! Confirms claims to eventual limits with the peers, so that a burst gets what one node would serve.
+//! Confirms claims to eventual limits with the peers, so that a burst on many nodes gets no more than one
+//! node would admit.
 //!
-//! A request beyond this node's own part of a limit waits, and the node sends its claim to all peers.
-//! Each answers at once, after its current usage and its own claims. Claims are ordered by Lamport
-//! timestamps, as in the mutual exclusion of Ricart and Agrawala, so with all answers a node knows every
-//! older claim. It confirms its own if that fits beside them, denies it if the usage alone leaves no
-//! room, and otherwise waits for them to end. The usage of a request is sent before the end of its claim.
+//! A request beyond this node's own part of a limit waits while the node sends its claim to all peers. Each
+//! peer sends its current usage and its own claims, and then acknowledges the claim. Claims are ordered by
+//! Lamport timestamps, as in the mutual exclusion of Ricart and Agrawala, so a node that has all
+//! acknowledgements knows every older claim. It confirms its claim if that fits in addition to the older
+//! ones, denies it if the usage alone leaves no room, and otherwise waits for the older claims to end. A node
+//! always sends the usage of a request before the end of its claim.
 //!
-//! For example, A and B each claim the last request of a limit. A's stamp is smaller, so A confirms when
-//! B has answered. B waits, receives A's usage, and denies.
+//! For example, A and B each claim the last request of a limit. A's stamp is smaller, so A confirms its claim
+//! when B has acknowledged it. B waits, receives A's usage, and denies its own claim.
 //!
-//! Serving comes first: a silent peer is not waited for (`peers.rs`), and after [`MAX_CLAIM_WAIT`] a
-//! claim is decided by what is known. For some seconds after either, limits report the larger bound
-//! that holds without claims.
+//! Availability comes first: a node does not wait for a silent peer (`peers.rs`), and after
+//! [`MAX_CLAIM_WAIT`] it decides from the known usage. For 10 s after either event, limits report the larger
+//! maximum overshoot that applies without claims.
 
 mod book;
 mod peers;
@@ -29,13 +31,13 @@ use crate::core::{Core, Effect, LATE_TICK_GAP, Now};
 use crate::message::{BATCH_CLAIMS, CAP_CLAIMS, ClaimUpdate, Frame};
 use crate::origin::NodeKey;
 
-/// How long limits report the bound without claims after a peer could not take part.
-const DOUBT: Duration = Duration::from_secs(10);
+/// How long limits report the larger maximum overshoot after a peer could not take part in claims.
+const INEXACT_FOR: Duration = Duration::from_secs(10);
 
 /// An event about the claims of this node's requests.
 #[derive(Debug)]
 pub enum ClaimInput {
-    /// A request waits; answered by `Effect::ClaimDecided`.
+    /// A request starts to wait for its claim. The core responds with `Effect::ClaimDecided`.
     Wait {
         id: u64,
         needs: Vec<ClaimNeed>,
@@ -43,19 +45,19 @@ pub enum ClaimInput {
     },
     /// The request has made its reservation, or has given up.
     Done { id: u64 },
-    /// No other input is ready, so what [`Core::has_claims_to_flush`] reports is sent as one batch.
+    /// The driver has no other input ready, so pending claims are decided and sent as one batch.
     Flush,
 }
 
-/// The claims of all nodes, and what is still to be sent.
+/// The open claims of all nodes, and the updates that are still to be sent.
 #[derive(Debug)]
 pub(super) struct Claims {
     book: ClaimBook,
     peers: ClaimPeers,
-    /// Counters whose current usage must precede the next frames.
+    /// Counters whose current usage must be sent before the next claim updates.
     to_publish: BTreeSet<Slot>,
     needs_flush: bool,
-    doubted_until: Duration,
+    inexact_until: Duration,
 }
 
 impl Claims {
@@ -65,13 +67,13 @@ impl Claims {
             peers: ClaimPeers::default(),
             to_publish: BTreeSet::new(),
             needs_flush: false,
-            doubted_until: Duration::ZERO,
+            inexact_until: Duration::ZERO,
         }
     }
 
     /// Returns true if all live nodes have recently taken part in all claims.
     pub(super) fn are_exact(&self, now: Duration) -> bool {
-        now >= self.doubted_until
+        now >= self.inexact_until
     }
 }
 
@@ -90,7 +92,7 @@ impl Core {
                 claims.book.add_own(id, needs, timeout, now, counters);
             }
             ClaimInput::Done { id } => claims.to_publish.extend(claims.book.end_own(id, counters)),
-            // The tick finds out that this process did not run, and then flushes.
+            // The process was paused. Run a full tick, which handles the pause before it flushes.
             ClaimInput::Flush if now.mono >= self.ticked + LATE_TICK_GAP => self.tick(now),
             ClaimInput::Flush => self.flush_claims(now),
         }
@@ -107,7 +109,7 @@ impl Core {
                 Some(slots) => claims.to_publish.extend(slots),
                 None => {
                     self.local.figures.claims_unconfirmed += 1;
-                    claims.doubted_until = now.mono + DOUBT;
+                    claims.inexact_until = now.mono + INEXACT_FOR;
                 }
             }
         }
@@ -116,7 +118,7 @@ impl Core {
         }
     }
 
-    /// Starts afresh with the peer of a new link, because frames of the last one may be lost.
+    /// Resets the claims of a peer when a new link comes up, because frames of the previous link may be lost.
     pub(super) fn link_claims(&mut self, node: NodeKey, caps: u64) {
         let claims = &mut self.claims;
         claims.book.remove_of(node, &mut self.counter_sync);
@@ -126,15 +128,14 @@ impl Core {
         claims.needs_flush = true;
     }
 
-    /// Makes the waiting claims again after a pause of this process, in which the peers may have let
-    /// them lapse.
+    /// Renews the waiting claims after this process was paused, because they may have expired on the peers.
     pub(super) fn resume_claims(&mut self, now: Now) {
         let claims = &mut self.claims;
         claims.peers.excuse_silence(now.mono);
         claims
             .book
             .renew(MAX_CLAIM_WAIT, now, &mut self.counter_sync);
-        claims.doubted_until = now.mono + DOUBT;
+        claims.inexact_until = now.mono + INEXACT_FOR;
     }
 
     pub(super) fn tick_claims(&mut self, now: Now) {
@@ -148,7 +149,7 @@ impl Core {
         let awaited = claims.peers.awaited().count() as u64;
         counters.table().require_claims(awaited > 0);
         if awaited + 1 < counters.table().nodes() || self.partition.has_silent_nodes() {
-            claims.doubted_until = now.mono + DOUBT;
+            claims.inexact_until = now.mono + INEXACT_FOR;
         }
         let head = counters.published_version();
         let acknowledged = claims.peers.awaited().map(|node| {
@@ -170,7 +171,7 @@ impl Core {
             if decision.is_late {
                 self.local.figures.claims_unconfirmed += 1;
                 if decision.outcome == ClaimOutcome::Confirmed {
-                    claims.doubted_until = now.mono + DOUBT;
+                    claims.inexact_until = now.mono + INEXACT_FOR;
                 }
             }
             let (id, outcome) = (decision.id, decision.outcome);
@@ -200,7 +201,7 @@ impl Core {
                 };
                 self.local.send(node, Frame::Claims(update));
             }
-            // The answer comes last, because it promises that all older claims were sent.
+            // The acknowledgement comes last, because it promises that all older claims were sent.
             if !ended.is_empty() || answered > 0 {
                 let (added, ended) = (Vec::new(), ended.clone());
                 let update = ClaimUpdate {

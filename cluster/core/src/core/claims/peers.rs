@@ -1,7 +1,7 @@
-//! Which peers a claim waits for, and how far each has answered.
+//! Tracks which peers a claim waits for, and which claims each peer has acknowledged.
 //!
-//! A peer that leaves a claim unanswered for [`SILENCE`] is not waited for until it answers again, so a
-//! frozen node delays requests only once. An idle peer is not a silent one.
+//! If a peer does not acknowledge a claim within [`SILENCE`], claims stop waiting for it until it responds
+//! again. So a frozen node delays requests only once. A peer with nothing to acknowledge is not silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use crate::origin::NodeKey;
 
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// The peers that confirm claims, and have had a link.
+/// The peers that support claims and have had a link to this node.
 #[derive(Debug, Default)]
 pub(super) struct ClaimPeers(BTreeMap<NodeKey, ClaimPeer>);
 
-/// The exchange with one peer since its link came up.
+/// The state of the claim protocol with one peer, since its link came up.
 #[derive(Debug, Default)]
 pub(super) struct ClaimPeer {
-    /// The largest stamp of this node that was sent, and the largest that was answered.
+    /// The largest stamp that this node has sent to the peer. `answered` is the largest one acknowledged.
     sent: u64,
     answered: u64,
-    /// Since when the next answer is awaited.
+    /// When this node began to wait for the next acknowledgement; `None` if none is outstanding.
     asked_at: Option<Duration>,
-    /// The largest stamp of the peer that this node has yet to answer; 0 if there is none.
+    /// The largest stamp from the peer that this node has yet to acknowledge; 0 if there is none.
     to_answer: u64,
     is_silent: bool,
 }
@@ -37,14 +37,14 @@ impl ClaimPeers {
             .extend(confirms_claims.then(|| (node, ClaimPeer::default())));
     }
 
-    /// Returns false if the sender does not take part in claims.
+    /// Records the stamps in a peer's update. Returns false if the peer does not take part in claims.
     pub(super) fn on_update(&mut self, from: NodeKey, update: &ClaimUpdate, now: Duration) -> bool {
         let Some(peer) = self.0.get_mut(&from) else {
             return false;
         };
         let stamps = update.added.iter().map(|claim| claim.stamp);
         peer.to_answer = stamps.fold(peer.to_answer, u64::max);
-        // A peer cannot have seen more than was sent.
+        // A peer cannot acknowledge a stamp that this node has not sent.
         let answered = update.answered.min(peer.sent);
         if answered > peer.answered {
             peer.answered = answered;
@@ -54,14 +54,15 @@ impl ClaimPeers {
         true
     }
 
-    /// Does not hold the time in which this process did not run against its peers.
+    /// Restarts the wait for each peer after this process was paused, so that no peer counts as silent for
+    /// it.
     pub(super) fn excuse_silence(&mut self, now: Duration) {
         for peer in self.0.values_mut().filter(|peer| !peer.is_silent) {
             peer.asked_at = peer.asked_at.and(Some(now));
         }
     }
 
-    /// Updates which peers are waited for, and returns those that have just become silent.
+    /// Updates which peers claims wait for, and returns the peers that have just become silent.
     pub(super) fn find_silent(&mut self, now: Duration, local: &LocalNode) -> Vec<NodeKey> {
         self.0.retain(|node, _| local.peers.contains_key(node));
         let mut silent = Vec::new();
@@ -80,7 +81,7 @@ impl ClaimPeers {
         awaited.map(|(node, _)| *node)
     }
 
-    /// Returns the stamp up to which no answer is awaited.
+    /// Returns the largest stamp that all peers except the silent ones have acknowledged.
     pub(super) fn answered_by_all(&self) -> u64 {
         let awaited = self.0.values().filter(|peer| !peer.is_silent);
         awaited.map(|peer| peer.answered).min().unwrap_or(u64::MAX)
@@ -96,7 +97,8 @@ impl ClaimPeer {
         self.sent
     }
 
-    /// Records that these claims are being sent. Returns the answer that the peer is owed, or 0.
+    /// Records that these claims are being sent. Returns the peer's stamp to acknowledge, or 0 if there is
+    /// none.
     pub(super) fn note_sending(&mut self, claims: &[RequestClaim], now: Duration) -> u64 {
         if let Some(last) = claims.last() {
             self.sent = last.stamp;
@@ -112,7 +114,7 @@ fn can_answer(node: NodeKey, now: Duration, local: &LocalNode) -> bool {
     };
     match peer.link() {
         Some(link) => !link.is_quiet(now),
-        // A link that breaks between two live nodes is back within a few round trips.
+        // Keep waiting briefly: a broken link between two live nodes is back within a few round trips.
         None => {
             peer.heard().is_some_and(|at| now < at + SILENCE)
                 && local.membership.by_node(node).is_some_and(Member::is_live)

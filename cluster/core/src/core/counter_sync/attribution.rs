@@ -75,7 +75,7 @@ impl CounterSync {
         !self.gone.contains(&origin)
     }
 
-    /// Includes or excludes the reservations of a process.
+    /// Adds the reservations of a process to the counters if `on` is true, or removes them.
     fn switch_holds(&mut self, origin: Origin, on: bool, now: Timestamp) {
         let Some(cells) = self.store.origin(origin) else {
             return;

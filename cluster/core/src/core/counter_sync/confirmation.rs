@@ -1,5 +1,5 @@
-//! What claims need of the counters: the claimed amounts, cells that are sent at once, and how much of
-//! this node's usage all peers have acknowledged.
+//! The counter operations for claims: it sets the claimed amounts, sends cells without delay, and tracks how
+//! much of this node's usage all peers have acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use crate::message::{BATCH_CELLS, CellBatch, Frame, WireCell};
 use crate::origin::NodeKey;
 use crate::replication::CellEncoder;
 
-/// Most publications of one counter that are told apart. Further ones are merged, and confirmed later.
+/// The most unacknowledged publications that are tracked per counter. Further ones are merged, which only
+/// delays their confirmation.
 const MAX_PUBLICATIONS: usize = 8;
 
-/// The publications that some peer has not acknowledged: their versions and the counter's growth.
+/// For each counter, the version and growth mark of each publication that some peer has not acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Unacknowledged(BTreeMap<Slot, VecDeque<(u64, GrowthMark)>>);
 
@@ -43,7 +44,7 @@ impl CounterSync {
         self.unacknowledged.0.retain(|slot, publications| {
             let known = publications.partition_point(|(of, _)| *of <= version);
             let counter = self.counters.at(*slot).and_then(TrackedCounter::counter);
-            // Some peers may have a later publication already, and that may be lower.
+            // Use the lowest mark: some peers may already have a later publication, whose mark can be lower.
             let marks = publications.iter().skip(known.saturating_sub(1));
             let lowest = marks.map(|(_, mark)| *mark).reduce(GrowthMark::lower);
             if let Some((counter, lowest)) = counter.zip(lowest).filter(|_| known > 0) {
@@ -54,7 +55,8 @@ impl CounterSync {
         });
     }
 
-    /// Adds to the claims on a counter. Its slot stays valid until the claim is removed.
+    /// Adds `amount` to the claimed sum of a counter. The returned slot stays valid until the claim is
+    /// removed.
     pub(in crate::core) fn add_claim(&mut self, counter: &Arc<str>, amount: u64) -> Slot {
         let slot = self.slot(counter);
         if let Some(tracked) = self.counters.at_mut(slot) {
@@ -73,14 +75,14 @@ impl CounterSync {
         self.counters.text(slot).cloned()
     }
 
-    /// Returns the usage of all nodes.
+    /// Returns the known usage of a counter on all nodes, including reservations.
     pub(in crate::core) fn total(&self, slot: Slot, now: Timestamp) -> u64 {
         let counter = self.counters.at(slot).and_then(TrackedCounter::counter);
         counter.map_or(0, |counter| counter.total(now))
     }
 
-    /// Sends this node's cells of these counters that the flow control of a link still holds back.
-    /// They claim no version, so they are sent again in their turn.
+    /// Sends this node's cells of these counters at once, bypassing the link's flow control. The batch
+    /// advances no version, so normal replication sends the cells again.
     pub(in crate::core) fn send_ahead(
         &self,
         slots: &BTreeSet<Slot>,

@@ -1,4 +1,12 @@
 //! Synchronizes counters: publishes this node's usage as cells, and merges the cells of others.
+//!
+//! Requests only change atomics. Each tick collects the changed counters, and writes those that are due to
+//! this process's cells under a new version. A counter is due after the sync interval, or at once when it has
+//! grown by its trigger. A peer's cell changes the local counter by its difference from the previous version,
+//! so usage counts once however often it arrives.
+//!
+//! For example, 3 nodes have 30,000 tokens left, so the trigger is 30,000 / 100 / 3 = 100 tokens. A request
+//! of 40 tokens waits for the interval, and one of 150 is sent in the next tick.
 
 mod attribution;
 pub(super) mod cell_expiry;
@@ -23,7 +31,8 @@ use crate::fold::TOTALS;
 use crate::message::{CAP_FOLDS, CellBatch, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 
-/// A process that was heard this recently over its own link reports its cells itself.
+/// If a process sent data over its own link within this time, copies of its cells from other nodes are
+/// ignored.
 const DIRECT_REPORT_WINDOW: Duration = Duration::from_secs(2);
 
 impl Core {
@@ -32,8 +41,8 @@ impl Core {
         self.counter_sync.collect(now.wall);
         let urgent = self.counter_sync.table.take_urgent();
         let due = now.mono >= self.counter_sync.next_sync;
-        let first = std::mem::take(&mut self.counter_sync.first);
-        if due || urgent || first {
+        let is_due_now = std::mem::take(&mut self.counter_sync.is_due_now);
+        if due || urgent || is_due_now {
             self.publish_due(due, now);
         }
         if due {
@@ -123,7 +132,7 @@ impl CounterSync {
         let total = counter.total(now.wall);
         let base = local.config.sync_interval;
         let interval = enforcement::publish_interval(base, total, limit, nodes);
-        // Rounds are not exact to the millisecond.
+        // Allow half an interval of slack, because sync rounds do not run at exact times.
         if on_time && now.mono + base / 2 >= published_at + interval {
             return true;
         }
@@ -157,7 +166,8 @@ impl CounterSync {
                     frame: Frame::Cells(batch),
                 });
             }
-            // A node without counts of its own has nothing complete to offer.
+            // Send `CaughtUp` only if this node has loaded counts itself. Otherwise the peer would serve
+            // without them.
             if knows && link.sync.take_caught_up() {
                 local.effects.push(Effect::Frame {
                     link: link.id(),
@@ -186,7 +196,7 @@ impl CounterSync {
         local.figures.cells_received += batch.cells.len() as u64;
         let origin = batch.origin;
         if origin == local.config.me {
-            // Only this process knows its own cells.
+            // Ignore copies of this process's own cells, because it alone is their authority.
             return;
         }
         // Version 0.5 forwards totals without saying which processes they include.
@@ -220,7 +230,7 @@ impl CounterSync {
             }
         }
         let seen = self.store.seen(origin);
-        let Some(link) = local.peers.get_mut(&from).and_then(Peer::link_mut) else {
+        let Some(link) = local.link_mut(from) else {
             return;
         };
         let received = link.sync.received(batch, seen);
@@ -231,7 +241,8 @@ impl CounterSync {
         store_sync.mark_adopted_cells(origin, &batch.cells, now, self);
     }
 
-    /// Merges cells with which those of an earlier process are complete up to a version.
+    /// Merges cells of an earlier process of this node. If none is rejected, they are complete up to
+    /// `version`.
     pub(super) fn merge_cells_up_to(
         &mut self,
         origin: Origin,
@@ -254,7 +265,7 @@ impl CounterSync {
         }
     }
 
-    /// Merges the cells of the store.
+    /// Merges cells that were read from the store or from a local file.
     pub(super) fn on_stored_cells(
         &mut self,
         cells: &[(Origin, WireCell)],
@@ -297,11 +308,10 @@ impl CounterSync {
 }
 
 impl LocalNode {
-    /// Returns true if a process reports its cells itself, so that those from other nodes are
+    /// Returns true if a process sends its cells over its own link, so that copies from other nodes are
     /// ignored.
     pub(super) fn reports_directly(&self, origin: Origin, now: Now) -> bool {
-        self.link(origin.node).is_some_and(|link| {
-            link.origin() == origin && link.silent_for(now.mono) < DIRECT_REPORT_WINDOW
-        })
+        self.link_to(origin)
+            .is_some_and(|link| link.silent_for(now.mono) < DIRECT_REPORT_WINDOW)
     }
 }

@@ -21,18 +21,18 @@ use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::replication::CellEncoder;
 
-/// Most changed counters that are collected at once, and in one tick.
+/// The most changed counters that are taken from the table in one batch.
 const COLLECT_BATCH: usize = 4_096;
 
 const MAX_COLLECTED_PER_TICK: usize = 65_536;
 
-/// Cells checked by one step of the sweep.
+/// The number of cells that one call of `sweep` checks for expiry.
 const SWEEP_BATCH: usize = 2_000;
 
-/// Usage that counts for less than this is not worth keeping for the next process.
+/// Usage that expires sooner than this is not written to the cell log, because a restart would gain little.
 pub(super) const LOGGED_FROM: Duration = Duration::from_secs(70);
 
-/// The cells and their counters.
+/// The replicated cells of all nodes, and the counters that they add up to.
 #[derive(Debug)]
 pub(crate) struct CounterSync {
     pub(super) me: Origin,
@@ -41,25 +41,25 @@ pub(crate) struct CounterSync {
     pub(super) counters: Slots<TrackedCounter>,
     /// The processes whose cells are part of the totals.
     pub(super) folded: Folded,
-    /// Changed on this node and not published yet.
+    /// Counters that changed on this node and are not published yet.
     pub(super) dirty: BTreeSet<Slot>,
-    /// To be evaluated again.
+    /// Counters whose limit must be evaluated again.
     pub(super) stale: BTreeSet<Slot>,
     /// Processes whose reservations no longer count.
     pub(super) gone: BTreeSet<Origin>,
     /// Earlier processes with this node's name and another key, from before its disk was lost.
     pub(super) predecessors: BTreeSet<Origin>,
-    /// Cells of other processes whose usage the cell log lacks.
+    /// Cells of other processes whose usage is not in the cell log yet.
     pub(super) unlogged: BTreeSet<(Origin, CellKey)>,
-    /// Counters of strict limits that changed on this node, for their leases.
+    /// Counters of strict limits that changed on this node, so that their leases may need resizing.
     changed_strict: Vec<Arc<Counter>>,
     pub(super) next_sync: Duration,
     pub(super) unacknowledged: Unacknowledged,
     pub(super) refused: bool,
     /// True once this node has used a counter whose name the store cannot keep.
     pub(in crate::core) has_long_name: bool,
-    /// True if a change must be sent without waiting for its trigger.
-    pub(super) first: bool,
+    /// True if a counter is due at once: it has never been published, or it frees a full `concurrent` limit.
+    pub(super) is_due_now: bool,
 }
 
 impl CounterSync {
@@ -80,7 +80,7 @@ impl CounterSync {
             unacknowledged: Unacknowledged::default(),
             refused: false,
             has_long_name: false,
-            first: false,
+            is_due_now: false,
         }
     }
 
@@ -88,7 +88,6 @@ impl CounterSync {
         &self.table
     }
 
-    /// Returns the cells of all nodes.
     pub(crate) fn cells(&self) -> &CellStore {
         &self.store
     }
@@ -137,7 +136,8 @@ impl CounterSync {
         !self.unlogged.is_empty()
     }
 
-    /// Takes the usage of other processes that the cell log lacks, as the store would return it.
+    /// Takes the cells of other processes that are not in the cell log yet, without versions and
+    /// reservations.
     pub(crate) fn take_unlogged(&mut self) -> Vec<(Origin, WireCell)> {
         let unlogged = std::mem::take(&mut self.unlogged).into_iter();
         let cells = unlogged.filter_map(|(origin, key)| {
@@ -147,7 +147,7 @@ impl CounterSync {
         cells.collect()
     }
 
-    /// Returns some counters from `first` on, and the one after them.
+    /// Returns up to `most` counters starting at `first`, and the slot at which to continue.
     pub(crate) fn some_from(&self, first: Slot, most: usize) -> (Vec<Slot>, Option<Slot>) {
         self.counters.some_from(first, most)
     }
@@ -155,19 +155,21 @@ impl CounterSync {
     /// Takes up to `most` counters that changed since their last evaluation.
     pub(crate) fn take_stale(&mut self, next: &mut Slot, most: usize) -> BTreeSet<Slot> {
         let due = in_turn(&self.stale, next, most);
-        // Not `retain`: this runs at each tick, and many more may be stale than are due.
+        // `retain` would visit all stale counters at each tick, and there may be many more of them than are
+        // due.
         for slot in &due {
             self.stale.remove(slot);
         }
         due
     }
 
-    /// Sends all cells of this node again over new links.
+    /// Marks the cells of all other processes as incomplete, so that new links request them again.
     pub(crate) fn mark_incomplete(&mut self) {
         self.store.mark_incomplete(self.me);
     }
 
-    /// Updates the baseline of a counter. `heard` is when the most silent member was heard last.
+    /// Updates the usage from which a counter's partition quota is computed. `heard` is the time since which
+    /// every member has been heard.
     pub(crate) fn update_baseline(&mut self, slot: Slot, heard: Duration, now: Duration) {
         let Some(tracked) = self.counters.at_mut(slot) else {
             return;
@@ -183,7 +185,7 @@ impl CounterSync {
         tracked.note_baseline(now, own);
     }
 
-    /// Makes the usage of all other processes the baseline of a counter, once after `since`.
+    /// Sets a counter's baseline to the usage of all other processes. It does so only once after `since`.
     pub(crate) fn set_first_baseline(&mut self, slot: Slot, since: Duration, now: Duration) {
         if let Some(tracked) = self.counters.at_mut(slot)
             && tracked.baseline.is_due(since)
@@ -263,7 +265,8 @@ impl CounterSync {
         }
     }
 
-    /// Removes expired cells, a part per call.
+    /// Removes expired cells. Each call checks about `SWEEP_BATCH` cells, and continues where the last one
+    /// ended.
     pub(crate) fn sweep(&mut self, me: Origin, live: &BTreeSet<Origin>, now: Timestamp) {
         let mut removed = Vec::new();
         self.store.sweep(
@@ -303,8 +306,8 @@ impl CounterSync {
                     continue;
                 };
                 tracked.dirty = true;
-                // The first change is sent at once, because no trigger is set yet.
-                self.first |= tracked.published_at.is_none() || tracked.frees_last_slot(now);
+                // A counter's first change is sent at once, because it has no trigger yet.
+                self.is_due_now |= tracked.published_at.is_none() || tracked.frees_last_slot(now);
                 self.dirty.insert(slot);
                 if tracked.limited.is_none() {
                     self.stale.insert(slot);
@@ -332,13 +335,13 @@ impl CounterSync {
         let Some(counter) = tracked.counter.clone() else {
             return (keys, grown);
         };
-        // Must come first, so that a concurrent change is at worst published twice.
+        // Take the mark before reading the cells, so that a concurrent change is at worst published twice.
         let mark = counter.begin_publication();
-        let mut told = BTreeSet::new();
+        let mut live_epochs = BTreeSet::new();
         let store = &mut self.store;
         let mut cells = store.len();
         counter.visit_own_cells(now.wall, |cell| {
-            told.insert(cell.epoch);
+            live_epochs.insert(cell.epoch);
             let amounts = Amounts {
                 used: cell.used,
                 held: cell.held,
@@ -351,7 +354,8 @@ impl CounterSync {
             }
         });
         let over: Vec<(i64, CellState)> = store.origin(me).map_or_else(Vec::new, |cells| {
-            let held = |(epoch, state): &(i64, CellState)| state.held > 0 && !told.contains(epoch);
+            let held =
+                |(epoch, state): &(i64, CellState)| state.held > 0 && !live_epochs.contains(epoch);
             cells.of(slot).filter(held).collect()
         });
         let kept_until = Timestamp(now.wall.0.saturating_add(ENDED_KEPT_MS));
@@ -361,10 +365,7 @@ impl CounterSync {
                 held: 0,
             };
             let expires_at = state.expires_at.min(kept_until);
-            let expires_at = match counter.id().expires_at(epoch) {
-                None => expires_at,
-                Some(end) => end,
-            };
+            let expires_at = counter.id().expires_at(epoch).unwrap_or(expires_at);
             store.publish(me, (slot, epoch), amounts, expires_at);
             keys.push((slot, epoch));
         }
@@ -377,13 +378,13 @@ impl CounterSync {
         (keys, grown)
     }
 
-    /// Removes a counter without cells and changes. Returns true if it did.
-    pub(crate) fn give_up_idle(&mut self, slot: Slot) -> bool {
+    /// Stops tracking a counter that has no cells, claims or unacknowledged changes. Returns true if it did.
+    pub(crate) fn remove_if_idle(&mut self, slot: Slot) -> bool {
         let idle = self.counters.at(slot).is_some_and(TrackedCounter::is_idle)
             && !self.unacknowledged.contains(slot);
         if idle {
             if let Some(tracked) = self.counters.at(slot) {
-                tracked.let_go();
+                tracked.reset_quota();
             }
             self.counters.free(slot);
             self.stale.remove(&slot);
@@ -392,7 +393,7 @@ impl CounterSync {
     }
 }
 
-/// What tests read, and the states that they begin with.
+/// Accessors and setup for tests.
 #[cfg(test)]
 impl CounterSync {
     pub(crate) fn find(&self, text: &str) -> Option<Slot> {

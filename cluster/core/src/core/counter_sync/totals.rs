@@ -16,8 +16,8 @@ impl CounterSync {
         &self.folded
     }
 
-    /// Moves the cells of further processes into the totals. The sum of each counter stays the same, so
-    /// requests notice nothing.
+    /// Moves the cells of the processes in `more` into the totals. The sum of each counter does not change,
+    /// so admission is unaffected.
     pub(in crate::core) fn fold(&mut self, more: &Folded, now: Timestamp) {
         self.folded = self.folded.union(more);
         self.predecessors
@@ -65,14 +65,15 @@ impl CounterSync {
         self.store.set_live(local.live_origins());
     }
 
-    /// Returns true once if cells were refused and there is room for them now.
+    /// Returns true, once, if cells were refused earlier and there is room for them again.
     pub(in crate::core) fn take_room_for_refused(&mut self) -> bool {
         let has_room = self.refused && self.store.has_spare_room();
         self.refused &= !has_room;
         has_room
     }
 
-    /// Returns the cells that the store should have, but that are smaller or missing in a load.
+    /// Returns the cells that this node knows, but that are missing or smaller in the `loaded` cells of the
+    /// store.
     pub(in crate::core) fn lacking_in(
         &self,
         loaded: &[(Origin, WireCell)],
@@ -81,7 +82,7 @@ impl CounterSync {
             .iter()
             .filter_map(|(origin, cell)| Some(((*origin, self.key_of(cell)?), cell.used)));
         let stored: BTreeMap<_, _> = stored.collect();
-        // Cells with a version are written by their origin or its heir.
+        // Cells with a version are skipped: their origin writes them, or the node that has adopted them.
         let known = self.store.origins().flat_map(|(origin, cells)| {
             let unversioned = cells.iter().filter(|(_, state)| state.ver == 0);
             unversioned.map(move |(key, state)| ((origin, key), state.used))

@@ -10,25 +10,25 @@ use crate::core::limits::limit_state::LimitState;
 use crate::core::partition::usage::Baseline;
 
 /// One counter that this node or another one uses.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TrackedCounter {
-    /// `None`: this version does not know the counter, and only forwards its cells.
+    /// The local counter; `None` if this version cannot parse its ID, and only forwards its cells.
     pub(super) counter: Option<Arc<Counter>>,
     /// Usage of other nodes as the counter has it, sorted by epoch. Most counters have one epoch, for
     /// which a map would allocate room for eleven.
     remote_usage: Vec<(i64, u128)>,
-    /// The reservations in it.
+    /// The part of `remote_usage` that requests in flight have reserved.
     held: u128,
     /// The sum of the open claims of all nodes.
     claimed: u128,
-    /// Number of cells, of any origin.
+    /// The number of cells of this counter, from all origins.
     pub(super) cells: usize,
-    /// It changed since it was published.
+    /// True if the counter has changed on this node since it was last published.
     pub(super) dirty: bool,
     pub(super) published_at: Option<Duration>,
-    /// This node's total at that time.
+    /// This node's own total when the counter was last published.
     pub(super) published: u64,
-    /// The totals that all members are known to have.
+    /// The usage that all members are known to have seen, from which partition quotas are computed.
     pub(super) baseline: Baseline,
     pub(super) limited: Option<Box<LimitState>>,
 }
@@ -37,15 +37,7 @@ impl TrackedCounter {
     pub(crate) fn new(counter: Option<Arc<Counter>>) -> Self {
         Self {
             counter,
-            remote_usage: Vec::new(),
-            held: 0,
-            claimed: 0,
-            cells: 0,
-            dirty: false,
-            published_at: None,
-            published: 0,
-            baseline: Baseline::default(),
-            limited: None,
+            ..Self::default()
         }
     }
 
@@ -61,12 +53,13 @@ impl TrackedCounter {
         }
     }
 
-    /// Frees the state of the limit. The next evaluation begins a new one.
+    /// Frees the evaluation state of the limit. The next evaluation creates it again.
     pub(crate) fn drop_limit_state(&mut self) {
         self.limited = None;
     }
 
-    /// Returns the state of the limit, unless it is unknown or at rest.
+    /// Returns the evaluation state of the limit; `None` if the limit is unknown or the state was freed as
+    /// idle.
     pub(crate) fn limit_state(&self) -> Option<&LimitState> {
         self.limited.as_deref()
     }
@@ -108,14 +101,15 @@ impl TrackedCounter {
         to: Amounts,
         now: Timestamp,
     ) {
-        // In this order, admission never takes a reservation for settled usage.
+        // Raise the reserved part first and lower it last, so that admission never mistakes it for settled
+        // usage.
         let most = from.held.max(to.held);
         self.update_remote_held(from.held, most);
         self.update_remote(epoch, from.total(), to.total(), now);
         self.update_remote_held(most, to.held);
     }
 
-    /// Returns true if requests have ended on a `concurrent` limit that other nodes take to be full.
+    /// Returns true if requests have ended on a `concurrent` limit that other nodes still consider full.
     pub(super) fn frees_last_slot(&self, now: Timestamp) -> bool {
         let slots = self
             .counter
@@ -145,7 +139,7 @@ impl TrackedCounter {
         }
     }
 
-    /// Makes this node's usage by epoch, and the current usage of the others, the next baseline.
+    /// Makes the current usage the next baseline. `own` is this node's usage by epoch.
     pub(super) fn note_baseline(&mut self, now: Duration, own: impl Iterator<Item = (i64, u64)>) {
         let others = self.remote_usage.iter();
         let others = others.map(|(epoch, usage)| (*epoch, clamped(*usage)));
@@ -166,8 +160,8 @@ impl TrackedCounter {
         Some(limited)
     }
 
-    /// Removes the quota of a counter that is no longer evaluated, until it is used again.
-    pub(crate) fn let_go(&self) {
+    /// Resets the counter to the default quota, because the core stops evaluating it until it is used again.
+    pub(crate) fn reset_quota(&self) {
         if let Some(counter) = &self.counter {
             counter.unset_quota();
         }

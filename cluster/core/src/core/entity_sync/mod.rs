@@ -2,6 +2,10 @@
 //! requests those that it lacks.
 //!
 //! The store remains the authority. This path is faster, and works while the store is unreachable.
+//!
+//! For example, a node at revision 7 learns that a peer has applied revision 9. If the store has not
+//! delivered 8 and 9 after 500 ms, the node requests the changes after 7 from that peer. Changes apply only
+//! without a gap, so the result equals reading the store.
 
 mod catch_up;
 pub(super) mod state;
@@ -21,7 +25,7 @@ use crate::peer_entity_changes::{bytes_of, is_full_page};
 /// sooner.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Interval between two requests to peers.
+/// The shortest interval between two requests to peers for missing entities.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
 /// Approximate size of the entities in one frame, in bytes.
@@ -55,7 +59,10 @@ impl EntitySync {
             local.effects.push(Effect::Offer { after, entities });
             local.emit(ClusterEvent::EntitiesChanged);
         } else if changes.is_too_large() {
-            tracing::error!(after, "too many entity changes to take from a peer");
+            tracing::error!(
+                after,
+                "too many entity changes to take from a peer: this node needs the store to catch up"
+            );
         } else {
             self.catch_up = Some(changes);
             self.next_ask = now.mono + ASK_EVERY;
@@ -75,8 +82,8 @@ impl EntitySync {
         self.load_entities_for_peers(local);
     }
 
-    /// Reads the entities that peers requested. Only one request to the store is pending at a time
-    /// and serves all peers that wait for the same revision, because many ask after an outage.
+    /// Reads the entities that peers requested. Many peers request them after an outage, so only one read is
+    /// pending at a time, and it serves all peers that wait for the same revision.
     fn load_entities_for_peers(&mut self, local: &mut LocalNode) {
         let linked = local.peers.values().filter(|peer| peer.link().is_some());
         let Some(after) = linked.filter_map(|peer| peer.entities.wants).min() else {
@@ -87,7 +94,8 @@ impl EntitySync {
         }
     }
 
-    /// Sends the entities to the peers that requested them. After a failure the peers ask again.
+    /// Sends the entities from the store to the peers that requested them. If the read failed, the peers
+    /// retry.
     pub(super) fn entities_found(
         &mut self,
         after: u64,
@@ -121,11 +129,11 @@ impl EntitySync {
         }
     }
 
-    /// Records that the entity log has delivered everything up to `revision`. If peers have sent
-    /// nothing newer, a peer that is still ahead is asked for more at once.
+    /// Records that the entity log has delivered everything up to `revision`. Once that includes all changes
+    /// from peers, the next request to a peer that is still ahead is due at once.
     pub(super) fn entities_read(&mut self, revision: u64) {
         self.read = self.read.max(revision);
-        // The store was faster.
+        // Drop the pages collected from a peer if the store has already delivered their changes.
         self.catch_up
             .take_if(|pages| pages.last_revision() <= revision);
         if self.brought.take_if(|last| *last <= revision).is_some() {
@@ -199,8 +207,8 @@ pub(super) fn announce(entities: Vec<Entity>, local: &mut LocalNode) {
     }
 }
 
-/// Returns the first batch of a page of requested changes, unless that is too large. An empty batch
-/// says that the previous page was the last one.
+/// Returns the first batch of a page of requested changes, or `None` if its first revision is too large to
+/// send. An empty batch means that the previous page was the last one.
 fn response(after: u64, page: Vec<Entity>, local: &mut LocalNode) -> Option<EntityBatch> {
     let page_length = page.len();
     if page_length == 0 {
@@ -240,8 +248,8 @@ fn batches(mut after: u64, entities: Vec<Entity>, local: &mut LocalNode) -> Vec<
     batches
 }
 
-/// Splits a list between revisions, so that each part fits into a frame. A revision that is too
-/// large ends the list and is returned too: later ones must not arrive without it.
+/// Splits a list between revisions, so that each part fits into a frame. It stops at a revision that is too
+/// large and returns its number, because later revisions must not arrive without it.
 fn in_frames(entities: Vec<Entity>) -> (Vec<Vec<Entity>>, Option<u64>) {
     let mut too_large = None;
     let (mut frames, mut frame, mut bytes) = (Vec::new(), Vec::new(), 0);

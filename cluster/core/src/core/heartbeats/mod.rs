@@ -1,14 +1,17 @@
-//! Heartbeats: each node renews its row in the store and reads those of the others.
+//! Heartbeats: each node renews its row in the store and reads the rows of the other nodes.
 //!
-//! A process whose row is younger than [`HEARTBEAT_STALE_AFTER`] may be serving, even if no node reaches it. A
-//! process is gone if its node has a row with a larger boot. Readers measure the age by the
-//! database's clock. The owner measures from when it *requested* the last renewal, which is never
-//! later, and considers its row stale [`MARGIN`] earlier.
+//! Gossip cannot distinguish a crashed node from a partitioned one, but heartbeats can. A process with a
+//! fresh row may be serving, even if no node reaches it. A process is gone if its node has a row with a
+//! larger boot number. Readers measure a row's age by the database's clock. The owner measures from when it
+//! *requested* the last renewal, so it always considers its row stale before any reader does.
 //!
-//! A row that is not authenticated with the cluster secret is reported and otherwise ignored,
-//! unless gossip knows its process: its secret may have been rotated since. It only keeps a
-//! node from becoming ready that started later and has joined no other. While the store is
-//! unreachable, the rows that were read last remain in effect.
+//! For example, a node requests a renewal at 0 s, which the database writes at 1 s, and then loses the
+//! database. The node considers its row stale at 13 s, and the other nodes do so at 16 s.
+//!
+//! A row that is not authenticated with the cluster secret is reported and ignored, unless gossip knows its
+//! process, whose secret may have been rotated. Its only effect is that a node which started later and has
+//! joined no peer does not become ready. While the store is unreachable, the rows that were last read remain
+//! in effect.
 
 pub(super) mod state;
 
@@ -23,8 +26,8 @@ use crate::membership::Member;
 use crate::origin::{NodeKey, Origin};
 
 impl HeartbeatTable {
-    /// Renews this node's row and reads all others. They are read even if all members are
-    /// reachable: nodes whose seed lists have no node in common find each other only here.
+    /// Renews this node's row and reads all rows. They are read even if all members are reachable, because
+    /// nodes without a common seed can find each other only through the store.
     pub(super) fn refresh_heartbeats(
         &mut self,
         now: Duration,
@@ -43,7 +46,7 @@ impl HeartbeatTable {
         local.request_store(StoreRequest::ReadHeartbeats);
     }
 
-    /// Returns the rows of this cluster's nodes, and reports the others.
+    /// Returns the rows that belong to this cluster's nodes, and logs the names in foreign rows.
     pub(super) fn authentic_rows(
         &mut self,
         rows: Vec<HeartbeatRow>,
@@ -66,7 +69,7 @@ impl HeartbeatTable {
             .map(|row| row.name.clone())
             .take(MAX_NON_MEMBERS)
             .collect();
-        // Gossip may not know a process yet when its row is first read.
+        // Report a name only after two reads, because gossip may not know a process yet at the first.
         let before = std::mem::replace(&mut self.unknown, unknown);
         let names = &before & &self.unknown;
         if self.foreign != names {
@@ -82,13 +85,13 @@ impl HeartbeatTable {
         ours
     }
 
-    /// Returns true if nodes with another secret used the store first, and this node has joined none. If
-    /// it served, each side would spend the whole of every eventual limit.
+    /// Returns true if nodes with another secret used the store first, and this node has joined no peer. If
+    /// it served, each group of nodes would spend the whole of every eventual limit.
     pub(super) fn is_locked_out(&self, ready: &StartupState) -> bool {
         self.has_older_foreign && !ready.has_merged()
     }
 
-    /// Updates which processes with a row are no members.
+    /// Updates which processes have a heartbeat row but are not members.
     pub(super) fn update_non_members(&mut self, now: Now, local: &LocalNode) {
         let mut non_members = std::mem::take(&mut self.non_members);
         for (node, non_member) in &mut non_members {
@@ -102,7 +105,7 @@ impl HeartbeatTable {
         self.non_members = non_members;
     }
 
-    /// Returns the processes with a row that are no members.
+    /// Returns the processes that have a heartbeat row but are not members.
     pub(super) fn non_members(&self) -> impl Iterator<Item = (NodeKey, &NonMember)> {
         let non_members = self.non_members.iter();
         non_members
@@ -110,8 +113,8 @@ impl HeartbeatTable {
             .map(|(node, non_member)| (*node, non_member))
     }
 
-    /// Returns true if a process can no longer be a member: a later one of its node has replaced
-    /// it, or no member list has it and its heartbeat is stale.
+    /// Returns true if a process cannot be a member again: a later process of its node has replaced it, or it
+    /// is not in the member list and its heartbeat is stale.
     pub(super) fn is_defunct(&self, origin: Origin, local: &LocalNode) -> bool {
         let me = local.config.me;
         let listed = local.membership.by_node(origin.node);
@@ -143,8 +146,7 @@ impl HeartbeatTable {
     }
 }
 
-/// Returns true if membership knows the state of this process, or if a later one has its key or
-/// its name.
+/// Returns true if membership knows the state of this process, or if a later process has its key or name.
 fn is_known(node: NodeKey, non_member: &NonMember, local: &LocalNode) -> bool {
     let member = local.membership.by_node(node);
     member.is_some_and(|member| member.is_live() || member.identity.boot >= non_member.boot)

@@ -9,25 +9,25 @@ use std::time::Duration;
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use crate::origin::{NodeKey, Origin};
 
-/// Interval of renewing this node's row and reading the others.
+/// How often a node renews its own heartbeat row and reads all rows.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A row of this age is stale: its process is gone, or cut off from the store.
 pub(crate) const HEARTBEAT_STALE_AFTER: Duration = Duration::from_secs(15);
 
-/// How much earlier a process considers its own row stale.
+/// How much earlier than other nodes a process considers its own row stale.
 const OWN_STALE_MARGIN: Duration = Duration::from_secs(2);
 
-/// The shortest interval between two reads, while peers wait for a proof.
+/// The shortest interval between two reads while a new peer's row is awaited.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Time for a process with a row to join before it counts as missing.
+/// How long a process with a heartbeat row may take to join before it counts as missing.
 const JOINS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Most rows that are kept in `non_members`.
 pub(crate) const MAX_NON_MEMBERS: usize = 1_024;
 
-/// Rows of other nodes, and this node's own.
+/// The heartbeat rows of other nodes, and the state of this node's own renewals.
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatTable {
     pub(super) next: Duration,
@@ -39,41 +39,39 @@ pub(crate) struct HeartbeatTable {
     pub(super) reading: bool,
     /// When the last successful renewal was requested.
     pub(super) renewed: Option<Duration>,
-    /// The rows as last read; `None` if they never were.
+    /// The rows of other nodes from the last read; `None` before the first read.
     rows: Option<BTreeMap<NodeKey, HeartbeatEntry>>,
     /// Processes whose row was stale when last read, and that were not heard since.
     stale: BTreeSet<Origin>,
     pub(super) non_members: BTreeMap<NodeKey, NonMember>,
-    /// True if `non_members` lacks a running process.
+    /// True if more processes are running than `non_members` can hold.
     pub(in crate::core) has_too_many_rows: bool,
-    /// Names in fresh rows that are not authentic, as last read.
+    /// The node names in fresh rows that failed authentication at the last read.
     pub(super) unknown: BTreeSet<String>,
-    /// Those of them that were unknown at the read before, too.
+    /// The node names whose rows failed authentication at both of the last two reads.
     pub(super) foreign: BTreeSet<String>,
-    /// True if one of the unknown processes started before this one.
+    /// True if a process whose row failed authentication started before this process.
     pub(super) has_older_foreign: bool,
 }
 
-/// One row.
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatEntry {
     boot: u64,
     has_departed: bool,
-    /// The age of the row, and when it was read.
+    /// The age of the row at the time `read_at`.
     age: Duration,
-    told: Duration,
+    read_at: Duration,
 }
 
-/// A process that may be no member, with a row that is fresh or was fresh when the store last
-/// responded.
+/// A process that may not be a member, and whose row is or recently was fresh.
 #[derive(Debug)]
 pub(crate) struct NonMember {
     pub(super) boot: u64,
     pub(super) name: String,
-    /// Since when it has been no member; `None` if it is one.
+    /// Since when the process has not been a member; `None` if it is one.
     pub(super) since: Option<Duration>,
-    /// When its row was last known to be fresh.
-    young: Duration,
+    /// When the process's row was last known to be fresh.
+    fresh_at: Duration,
 }
 
 impl HeartbeatTable {
@@ -93,17 +91,16 @@ impl HeartbeatTable {
         self.renewed.is_some_and(|at| now < at + HEARTBEAT_INTERVAL)
     }
 
-    /// Makes the next read due soon.
+    /// Brings the next read of the rows forward, to 100 ms after the last one.
     pub(crate) fn hurry(&mut self) {
         self.next = self.next.min(self.last_read + HURRIED_INTERVAL);
     }
 
-    /// Returns the names in fresh rows that are not authentic.
+    /// Returns the node names in fresh rows that repeatedly failed authentication.
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &String> {
         self.foreign.iter()
     }
 
-    /// Handles the result of a renewal.
     pub(crate) fn on_renewal_reply(&mut self, ok: bool) {
         let asked = self.asked.take();
         if ok {
@@ -128,12 +125,12 @@ impl HeartbeatTable {
         let others = || rows.iter().filter(|row| row.origin.node != me);
         let kept = others().map(|row| {
             let boot = row.origin.boot;
-            let (age, told) = (age(row), now);
+            let (age, read_at) = (age(row), now);
             let entry = HeartbeatEntry {
                 boot,
                 has_departed: row.name == DEPARTED_NAME,
                 age,
-                told,
+                read_at,
             };
             (row.origin.node, entry)
         });
@@ -141,7 +138,7 @@ impl HeartbeatTable {
         let old = others().filter(|row| age(row) >= HEARTBEAT_STALE_AFTER);
         self.stale = old.map(|row| row.origin).collect();
         let mut before = std::mem::take(&mut self.non_members);
-        // Running processes come before those that have ended.
+        // Add running processes first, so that ended ones cannot fill `non_members`.
         let (running, ended): (Vec<_>, Vec<_>) =
             others().partition(|row| age(row) < HEARTBEAT_STALE_AFTER);
         self.has_too_many_rows = running.len() > MAX_NON_MEMBERS;
@@ -152,14 +149,14 @@ impl HeartbeatTable {
                 non_member.boot == origin.boot && row.name != DEPARTED_NAME
             };
             let before = before.filter(same);
-            let young = age(row) < HEARTBEAT_STALE_AFTER;
-            if (young || before.is_some()) && self.non_members.len() < MAX_NON_MEMBERS {
+            let is_fresh = age(row) < HEARTBEAT_STALE_AFTER;
+            if (is_fresh || before.is_some()) && self.non_members.len() < MAX_NON_MEMBERS {
                 let non_member = NonMember {
                     boot: origin.boot,
                     name: row.name.clone(),
                     since: before.as_ref().and_then(|non_member| non_member.since),
-                    young: match before {
-                        Some(before) if !young => before.young,
+                    fresh_at: match before {
+                        Some(before) if !is_fresh => before.fresh_at,
                         _ => now,
                     },
                 };
@@ -173,7 +170,8 @@ impl HeartbeatTable {
         self.rows.is_some()
     }
 
-    /// Returns the latest process of each node, and true if it has shut down at least `since` ago.
+    /// Returns the latest process of each node, with a flag that is true if it shut down at least `since`
+    /// ago.
     pub(crate) fn processes(&self, since: Duration) -> impl Iterator<Item = (Origin, bool)> {
         self.rows.iter().flatten().map(move |(node, row)| {
             (
@@ -195,8 +193,8 @@ impl HeartbeatTable {
             && strangers.all(|(node, it)| self.is_stale(it.origin(*node)))
     }
 
-    /// Removes live processes from the stale ones, whatever their rows say. While the store is
-    /// unreachable, an old row thus does not count against a process that disappears later.
+    /// Stops considering live processes stale, whatever their rows say. So while the store is unreachable, an
+    /// old row does not count against a process that disappears later.
     pub(crate) fn mark_alive(&mut self, live: &BTreeSet<Origin>) {
         self.stale.retain(|origin| !live.contains(origin));
     }
@@ -209,11 +207,11 @@ impl HeartbeatTable {
     pub(crate) fn is_fresh(&self, origin: Origin, now: Duration) -> bool {
         self.row(origin.node).is_some_and(|row| {
             row.boot == origin.boot
-                && row.age + now.saturating_sub(row.told) < HEARTBEAT_STALE_AFTER
+                && row.age + now.saturating_sub(row.read_at) < HEARTBEAT_STALE_AFTER
         })
     }
 
-    /// Returns true if a later process of its node has a row.
+    /// Returns true if the node of `origin` has a row from a later process.
     pub(crate) fn is_replaced(&self, origin: Origin) -> bool {
         self.row(origin.node)
             .is_some_and(|row| row.boot > origin.boot)
@@ -226,7 +224,7 @@ impl HeartbeatTable {
         self.were_read() && !self.row(origin.node).is_some_and(fresh)
     }
 
-    /// Returns true if the others may already consider this process's row stale.
+    /// Returns true if other nodes may already consider this process's row stale.
     pub(crate) fn is_late(&self, now: Duration) -> bool {
         self.renewed
             .is_none_or(|at| now.saturating_sub(at) >= HEARTBEAT_STALE_AFTER - OWN_STALE_MARGIN)
@@ -249,20 +247,20 @@ impl NonMember {
         }
     }
 
-    /// Returns true if it had the time to join and did not.
+    /// Returns true if the process has had time to join the cluster and has not.
     pub(crate) fn is_missing(&self, now: Duration) -> bool {
         self.since
             .is_some_and(|since| now.saturating_sub(since) >= JOINS_WITHIN)
     }
 
-    /// Returns how long it may have been running unnoticed.
+    /// Returns how long the process may have been serving without being a member.
     pub(crate) fn unnoticed_for(&self, now: Duration) -> Duration {
         let noticed = |since| now.saturating_sub(since) + HEARTBEAT_INTERVAL;
         self.since.map_or(Duration::ZERO, noticed)
     }
 
-    /// Returns the time since its row was last known to be fresh.
+    /// Returns the time since the process's row was last known to be fresh.
     pub(crate) fn silent_for(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.young)
+        now.saturating_sub(self.fresh_at)
     }
 }

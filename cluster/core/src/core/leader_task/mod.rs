@@ -1,8 +1,12 @@
-//! Runs the tasks of leaders.
+//! Runs periodic tasks on one node of the cluster or of each region.
 //!
-//! Only the node that holds a task's term runs it, and the outcome carries the term. Outcomes with
-//! a smaller term than the known one are dropped. A leader only has the right to request the term.
-//! An idempotent task also runs without a term if the store stays unreachable.
+//! Nodes elect a leader from their member lists, and two nodes may disagree. So the leader must also take a
+//! lease from the store, whose fencing term grows with each new holder. An outcome carries its term, and one
+//! with a smaller term than the known one is dropped. An idempotent task also runs without a lease if the
+//! store stays unreachable.
+//!
+//! For example, A holds term 4 and stalls for 30 s. Its lease ends after 20 s, and B takes term 5 and runs
+//! the task. When A continues and reports an outcome with term 4, that outcome is dropped.
 
 pub(super) mod outcome_tracker;
 mod outcomes;
@@ -20,19 +24,19 @@ use crate::leader_election::{LeaderCandidate, elect_leaders};
 use crate::message::{Frame, OUTCOME_BYTES, Outcome};
 use crate::reachability::MemberState;
 
-/// How long a term lasts, by the store's clock.
+/// How long the lease of a leader task lasts, by the store's clock.
 const TERM_DURATION: Duration = Duration::from_secs(20);
 
-/// How much earlier its holder stops using it.
+/// How long before its lease ends a leader stops using the term.
 const TERM_MARGIN: Duration = Duration::from_secs(2);
 
-/// How often it is renewed.
+/// How often a leader renews the lease of a task.
 const TERM_RENEW_INTERVAL: Duration = Duration::from_secs(7);
 
 /// After this time without the store, an idempotent task runs without a term.
 const WITHOUT_STORE: Duration = Duration::from_secs(60);
 
-/// Wait before a failed task runs again.
+/// The delay before a failed task runs again.
 const AFTER_FAILURE: Duration = Duration::from_secs(60);
 
 impl LeaderTasks {
@@ -44,7 +48,7 @@ impl LeaderTasks {
         heartbeats: &HeartbeatTable,
         local: &mut LocalNode,
     ) {
-        // Informs the others when this node can no longer renew a term, and when it can again.
+        // Notify the peers when this node loses or regains the store, which it needs to renew terms.
         let away = has_lost_store(now.mono, ready, heartbeats);
         if std::mem::replace(&mut self.store_away, away) != away {
             local.members_changed = true;
@@ -110,7 +114,7 @@ impl LeaderTasks {
             TaskScope::Cluster => leaders.cluster.as_ref(),
             TaskScope::Region => leaders.by_region.get(&leader_task.scope),
         };
-        // A node that drains stays the leader for a moment, but has released its terms for good.
+        // A draining node stays the elected leader for a moment, but must not take terms again.
         leader == Some(&local.config.name) && !local.draining
     }
 
@@ -128,7 +132,7 @@ impl LeaderTasks {
         let leader_task = &mut self.list[at];
         leader_task.store_away = None;
         leader_task.running = None;
-        // A node that leads again has no term to renew, so it asks at once.
+        // If this node becomes the leader again, it requests a new term at once.
         leader_task.next_ask = Duration::ZERO;
         if let Some((term, _)) = leader_task.held.take() {
             let (scope, task) = (leader_task.scope.clone(), leader_task.task.name.clone());
@@ -153,7 +157,7 @@ impl LeaderTasks {
         };
         let leads = self.leads(&self.list[at], local);
         let leader_task = &mut self.list[at];
-        // The lease began between the request and its answer.
+        // The lease began between the request and the reply, so count its duration from the request.
         let asked = leader_task.asked.take().unwrap_or(now.mono);
         match result {
             Ok(Some(term)) => {
@@ -182,9 +186,10 @@ impl LeaderTasks {
         }
         let key = (leader_task.task.name.clone(), leader_task.scope.clone());
         let known = self.outcomes.newest(&key.0, &key.1);
-        // The previous leader may have run it shortly before.
+        // Skip the task if the previous leader ran it less than one interval ago.
         let every = u64::try_from(leader_task.task.every.as_millis()).unwrap_or(u64::MAX);
-        // An outcome that is further in the future comes from a wrong clock.
+        // An outcome more than one interval in the future comes from a wrong clock, and does not delay the
+        // task.
         if known.is_some_and(|known| now.wall.0.abs_diff(known.at.0) < every) {
             return;
         }
@@ -242,7 +247,7 @@ impl LeaderTasks {
             tracing::error!(
                 task = outcome.task,
                 bytes = outcome.body.len(),
-                "task outcome dropped: too large"
+                "task outcome dropped: too large to send to other nodes"
             );
             return;
         }
@@ -283,7 +288,11 @@ impl LeaderTasks {
         if result == Ok(false)
             && let Some(leader_task) = self.find(task, scope)
         {
-            tracing::warn!(task, term, "task outcome not stored: the term has passed");
+            tracing::warn!(
+                task,
+                term,
+                "task outcome not stored: the term has passed, and another node may lead the task"
+            );
             leader_task.held = None;
         }
     }

@@ -9,32 +9,32 @@ use crate::origin::NodeKey;
 /// Most outcomes that are kept: one per task and scope.
 pub(crate) const MAX_OUTCOMES: usize = 256;
 
-/// Shortest interval between two checks of one task, unless an outcome has a newer term.
+/// The shortest interval between two reads of a task's term from the store, unless an outcome has a newer
+/// term.
 pub(crate) const ASK_EVERY: Duration = Duration::from_secs(5);
 
-/// Task and scope.
+/// The name of a task, and its scope: `cluster` or a region.
 pub(crate) type Key = (String, String);
 
 /// The newest outcomes, and the terms that the store granted.
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeTracker {
     pub(super) newest: BTreeMap<Key, Outcome>,
-    /// The last term that the store is known to have granted.
+    /// For each task, the last term that the store is known to have granted.
     pub(super) rows: BTreeMap<Key, u64>,
     /// Outcomes that wait for a check of their term, with their time of arrival.
     pub(super) waiting: BTreeMap<(Key, NodeKey), (Outcome, Duration)>,
     /// Outcomes that were accepted while the store was unreachable.
     pub(super) unverified: BTreeSet<Key>,
-    /// When the store was last asked about a task, and whether it has answered.
+    /// When each task's term was last requested from the store, and whether the store has replied.
     pub(super) asked: BTreeMap<Key, (Duration, bool)>,
 }
 
-/// The result of [`OutcomeTracker::keep`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutcomeStatus {
     New,
     Known,
-    /// It has a smaller term than the known outcome, or there are too many outcomes.
+    /// The outcome was dropped: its term is smaller than the known one, or there are too many outcomes.
     Stale,
 }
 
@@ -67,14 +67,14 @@ impl OutcomeTracker {
     }
 
     /// Returns true if the store is known to have granted the outcome's term.
-    pub(crate) fn is_given(&self, outcome: &Outcome) -> bool {
+    pub(crate) fn is_term_granted(&self, outcome: &Outcome) -> bool {
         // Idempotent tasks may run without a term; their outcomes then have term 0.
         let row = self.rows.get(&key_of(outcome)).copied().unwrap_or(0);
         outcome.term <= row
     }
 
-    /// Returns true if the known outcome has a larger term, which may be false.
-    pub(crate) fn is_less(&self, outcome: &Outcome) -> bool {
+    /// Returns true if the kept outcome has a larger term. That term may be unverified.
+    pub(crate) fn has_larger_term(&self, outcome: &Outcome) -> bool {
         let known = self.newest.get(&key_of(outcome));
         known.is_some_and(|known| known.term > outcome.term)
     }

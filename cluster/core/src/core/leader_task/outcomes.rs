@@ -42,9 +42,9 @@ impl LeaderTasks {
             return;
         }
         let outcomes = &mut self.outcomes;
-        let less = outcomes.is_less(&outcome);
+        let less = outcomes.has_larger_term(&outcome);
         local.figures.outcomes_stale += u64::from(less);
-        if !less && outcomes.is_given(&outcome) {
+        if !less && outcomes.is_term_granted(&outcome) {
             self.accept_outcome(&outcome, local);
             return;
         }
@@ -119,7 +119,7 @@ impl LeaderTasks {
                 if self.accept_outcome(&outcome, local) {
                     self.outcomes.unverified.insert(key.clone());
                 }
-            } else if self.outcomes.is_given(&outcome) {
+            } else if self.outcomes.is_term_granted(&outcome) {
                 self.accept_outcome(&outcome, local);
             } else if before {
                 outcome_refused(&outcome, "the store never granted its term", local);

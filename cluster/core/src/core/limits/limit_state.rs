@@ -1,4 +1,4 @@
-//! What is known of one limit, from one evaluation to the next.
+//! The state of one limit that is kept from one evaluation to the next.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::core::partition::usage::{PartitionOvershoot, UnreachableUsage};
 use crate::enforcement::{Peak, Rate};
 use crate::origin::NodeKey;
 
-/// A counter is far from its limit while it has used less than one part in this many.
+/// A counter is far from its limit while its usage is below the limit divided by this number.
 const FAR_PARTS: u64 = 10;
 
 /// The state of a counter whose limit is known.
@@ -19,15 +19,14 @@ pub(crate) struct LimitState {
     pub(super) own: Rate,
     pub(super) others: Vec<(NodeKey, Rate)>,
     pub(super) peak: Peak,
-    /// The allowance that the counter has now.
-    pub(super) fleet: Option<NodeAllowance>,
+    /// The allowance that was last set on the counter.
+    pub(super) allowance: Option<NodeAllowance>,
     pub(super) overrun: ReservationOverrun,
     pub(super) partition_overshoot: PartitionOvershoot,
     pub(super) unreachable_usage: UnreachableUsage,
 }
 
-/// What requests used beyond their reservations: the growth of the total while no request could be
-/// admitted.
+/// Measures usage beyond reservations, as the growth of the total while the limit admits no requests.
 #[derive(Debug, Default)]
 pub(crate) struct ReservationOverrun {
     full: Option<(Duration, u64)>,
@@ -42,14 +41,14 @@ impl LimitState {
             own: Rate::default(),
             others: Vec::new(),
             peak: Peak::default(),
-            fleet: None,
+            allowance: None,
             overrun: ReservationOverrun::default(),
             partition_overshoot: PartitionOvershoot::default(),
             unreachable_usage: UnreachableUsage::default(),
         }
     }
 
-    /// Sets what the configuration says now.
+    /// Updates the limit's amount and enforcement after a change of the configuration.
     pub(crate) fn set_limit(&mut self, limit: u64, enforcement: Enforcement) {
         self.limit = limit;
         self.enforcement = enforcement;
@@ -59,16 +58,16 @@ impl LimitState {
         self.limit
     }
 
-    /// Returns the allowance that the counter has now.
+    /// Returns the allowance that was last set on the counter.
     pub(crate) fn allowance(&self) -> Option<NodeAllowance> {
-        self.fleet
+        self.allowance
     }
 
     pub(crate) fn set_allowance(&mut self, allowance: NodeAllowance) {
-        self.fleet = Some(allowance);
+        self.allowance = Some(allowance);
     }
 
-    /// Returns by how much requests exceeded their reservations at most.
+    /// Returns the largest amount by which requests have exceeded their reservations.
     pub(crate) fn largest_overrun(&self) -> u64 {
         self.overrun.largest
     }
@@ -88,7 +87,7 @@ impl LimitState {
         self.others[place].1.add(grown, now);
     }
 
-    /// Returns the usage per second of another node, or of this one.
+    /// Returns the usage per second of `node`, or of this node if `node` is `None`.
     pub(crate) fn rate_of(&self, node: Option<NodeKey>, now: Duration) -> f64 {
         let rate = node.map_or(Some(&self.own), |node| {
             Some(&self.others.iter().find(|it| it.0 == node)?.1)
@@ -101,7 +100,7 @@ impl LimitState {
         self.rates().map(|rate| rate.at_time(now)).sum()
     }
 
-    /// Returns the sum of the most that each node has recently reported in one message.
+    /// Returns the sum of each node's largest recent burst of usage.
     pub(super) fn burst(&self, now: Duration) -> f64 {
         self.rates().map(|rate| rate.burst(now)).sum()
     }
@@ -110,8 +109,8 @@ impl LimitState {
         self.others.iter().map(|(_, rate)| rate).chain([&self.own])
     }
 
-    /// Returns true if a new state would serve as well: the counter is far from its limit, has not grown
-    /// lately, and nothing adds to its maximum overshoot. Most counters of end users are like that.
+    /// Returns true if this state can be freed without loss: the counter is far from its limit, has not grown
+    /// recently, and nothing adds to its maximum overshoot. This holds for most counters of end users.
     pub(super) fn is_at_rest(&self, total: u64, now: Duration) -> bool {
         total < self.limit / FAR_PARTS
             && self.rates().all(|rate| rate.has_rested(now))
@@ -123,15 +122,15 @@ impl LimitState {
     /// Updates what unreachable nodes have used.
     pub(crate) fn update_unreachable_usage(&mut self, partition_changes: u64, sum: u64) {
         if self.unreachable_usage.update(partition_changes, sum) {
-            // The total was compared with another ceiling.
+            // The set of unreachable nodes changed, and with it the ceiling, so restart the measurement.
             self.overrun.full = None;
         }
     }
 }
 
 impl ReservationOverrun {
-    /// Records the total. Growth counts once the total has been at `ceiling` for longer than
-    /// `staleness`, so that no admission on any node can cause it.
+    /// Records the total. Once it has been at `ceiling` for longer than `staleness`, no node admits requests,
+    /// so further growth is usage beyond reservations.
     pub(crate) fn note(&mut self, total: u64, ceiling: u64, staleness: Duration, now: Duration) {
         if total < ceiling {
             self.full = None;

@@ -16,7 +16,7 @@ use crate::enforcement::{self, ClusterTiming};
 use crate::origin::NodeKey;
 use crate::view::VIEW_LIMITS;
 
-/// Most counters that one tick evaluates in the periodic round, and as many that changed.
+/// The most counters that one tick evaluates for the periodic round. As many changed counters come on top.
 const PER_TICK: usize = 1_000;
 
 /// Most counters that one tick evaluates because they are nearly exhausted.
@@ -25,15 +25,15 @@ const NEAR_PER_TICK: usize = 250;
 /// Interval between two rounds over all counters.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Usage from which a counter is evaluated at each tick, in tenths of its limit.
+/// A counter is evaluated at each tick once its usage reaches this many tenths of its limit.
 const NEAR_TENTHS: u128 = 5;
 
-/// The delay D until one was measured.
+/// The assumed replication delay between nodes until one is measured.
 const FIRST_DELAY: Duration = Duration::from_millis(50);
 
 impl Core {
-    /// Evaluates the counters that changed, those that are nearly exhausted, and a part of all
-    /// others.
+    /// Evaluates the counters that changed, the nearly exhausted ones, and the next batch of the periodic
+    /// round.
     pub(super) fn evaluate_limits(&mut self, now: Now) {
         self.set_common_quota(now);
         if std::mem::take(&mut self.local.evaluate_all_limits) {
@@ -64,7 +64,7 @@ impl Core {
             for slot in &some {
                 self.limit_evaluator
                     .note_nearest(*slot, now, &self.counter_sync);
-                if self.counter_sync.give_up_idle(*slot) {
+                if self.counter_sync.remove_if_idle(*slot) {
                     due.remove(slot);
                     self.limit_evaluator.near.remove(slot);
                 } else {
@@ -93,12 +93,11 @@ impl Core {
             return;
         };
         let is_limited = tracked.limited().is_some();
-        // Otherwise the quota of a limit that was raised would refuse the next request.
+        // Reload the limit: if it was raised, a quota from the old amount would refuse the next request.
         if self.limit_evaluator.near.contains(&slot) {
             self.counter_sync.table().refresh_limit(&counter, now.wall);
         }
-        // Also for counters without requests on this node: their quota depends on what the others
-        // left.
+        // Counters without requests on this node need a baseline too, because their quota depends on it.
         self.partition
             .update_baseline(slot, now, &mut self.counter_sync, &self.local);
         if !is_limited {
@@ -114,7 +113,7 @@ impl Core {
         let ceiling = limited.limit;
         let (here, full) = match decision.quota {
             Some(quota) => (counter.own_total(now.wall), quota),
-            // Unreachable nodes may have admitted more requests, so their usage is no overrun.
+            // Unreachable nodes may have admitted more requests, so their usage does not count as overrun.
             None => {
                 let theirs = limited.unreachable_usage.sum();
                 (seen.saturating_sub(theirs), ceiling.saturating_sub(theirs))
@@ -123,15 +122,15 @@ impl Core {
         limited.overrun.note(here, full, staleness, now.mono);
         let rate = limited.rate(now.mono);
         limited.peak.add(rate, now.mono);
-        let fleet = NodeAllowance {
+        let allowance = NodeAllowance {
             quota: decision.quota,
             mode: decision.mode,
             overshoot_bound: decision.bound,
             trigger: enforcement::trigger(limited.limit, seen, timing.nodes),
         };
-        if limited.fleet != Some(fleet) {
-            limited.set_allowance(fleet);
-            counter.set_allowance(fleet);
+        if limited.allowance != Some(allowance) {
+            limited.set_allowance(allowance);
+            counter.set_allowance(allowance);
         }
         let (level, end) = match decision.quota {
             Some(quota) => (here, quota),
@@ -143,7 +142,7 @@ impl Core {
         } else {
             self.limit_evaluator.near.remove(&slot);
         }
-        // The status shows the states of the nearest limits.
+        // Free the state of an idle limit, unless the cluster status shows it as one of the fullest.
         if decision.quota.is_none()
             && limited.is_at_rest(seen, now.mono)
             && !self.limit_evaluator.nearest.contains(&slot)
@@ -196,7 +195,7 @@ impl Core {
             .current(seen.saturating_sub(limit), now.wall);
         bound = bound.saturating_add(apart);
         if limited.enforcement == Enforcement::Strict {
-            // A node that is unreachable may have fallen back.
+            // An unreachable node may have fallen back to eventual enforcement.
             let falls_back =
                 self.local.config.leases.fallback == StrictFallback::Eventual && apart > 0;
             return LimitDecision::strict(limited, bound, falls_back || self.leases.are_bypassed());

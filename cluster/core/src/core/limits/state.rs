@@ -16,25 +16,26 @@ pub(crate) struct LimitEvaluator {
     pub(super) round_began: Duration,
     /// Nearly exhausted counters, which are evaluated at each tick.
     pub(super) near: BTreeSet<Slot>,
-    /// Where the next tick continues among those, and among those that changed.
+    /// The counter in `near` at which the next tick continues. `next_stale` does this for changed counters.
     pub(super) next_near: Slot,
     pub(super) next_stale: Slot,
-    /// The counters closest to exhaustion, of the previous round and of the current one so far.
+    /// The counters closest to exhaustion in the previous round. `found` collects them for the current round.
     pub(super) nearest: Vec<Slot>,
     pub(super) found: Vec<(u64, Slot)>,
-    /// This node's part of limits that have no quota of their own.
+    /// The fraction that this node may use of each limit that has no quota of its own.
     pub(super) quota_part: QuotaFraction,
-    /// Since when other nodes are unreachable, or the use of limits is unknown.
+    /// Since when other nodes have been unreachable or the usage has been unknown; `None` if neither is the
+    /// case.
     pub(super) cut_off_since: Option<Timestamp>,
 }
 
-/// The decision about one limit.
+/// The result of evaluating one limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LimitDecision {
     /// Maximum of this node's own usage, if it has a quota.
     pub(super) quota: Option<u64>,
     pub(super) mode: LimitMode,
-    /// Maximum overshoot. `None`: reservations of others do not count here, so it is unknown.
+    /// The maximum overshoot; `None` if it is unknown.
     pub(super) bound: Option<u64>,
 }
 
@@ -53,12 +54,12 @@ impl LimitEvaluator {
         }
     }
 
-    /// Returns true if the part changed.
+    /// Sets the default quota fraction. Returns true if it changed.
     pub(crate) fn set_quota_part(&mut self, part: QuotaFraction) -> bool {
         std::mem::replace(&mut self.quota_part, part) != part
     }
 
-    /// Returns true if the node was cut off or came back.
+    /// Records whether this node is cut off from other nodes. Returns true if that changed.
     pub(crate) fn set_cut_off(&mut self, is_cut_off: bool, now: Timestamp) -> bool {
         let changed = is_cut_off != self.cut_off_since.is_some();
         if changed {
@@ -80,7 +81,8 @@ impl LimitEvaluator {
 }
 
 impl LimitDecision {
-    /// Leases enforce a strict limit. `eventual_bound` applies while some node does without them.
+    /// Returns the decision for a strict limit. `eventual_bound` is its maximum overshoot while some node
+    /// bypasses leases.
     pub(super) fn strict(limited: &LimitState, eventual_bound: u64, is_bypassed: bool) -> Self {
         if is_bypassed {
             Self::open(eventual_bound)

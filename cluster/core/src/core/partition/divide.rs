@@ -1,10 +1,12 @@
-//! Limits while nodes are unreachable: each side may use all that was left or, with
-//! [`PartitionPolicy::Share`], each node has a quota.
+//! Divides limits during a network partition.
 //!
-//! A quota is a node's part of what was left when the others became unreachable, one part per known
-//! node. Neither the store nor other nodes can reduce it. The quotas of nodes that are declared
-//! dead go to the nodes that did so; the overshoot bounds include what the dead nodes may still
-//! use.
+//! By default, each side may use all that was left. With [`PartitionPolicy::Share`], each node gets a quota:
+//! an equal part of what was left when the partition began. Neither the store nor other nodes can reduce it,
+//! and all quotas together stay within the limit. When a side declares nodes dead, it takes over their
+//! quotas, and the maximum overshoot includes what the dead nodes may still use.
+//!
+//! For example, three nodes have used $40 of $100 when one of them is cut off. With quotas, each node may
+//! spend $20 more. By default, each of the two sides may spend $60, so the total can reach $160.
 
 use std::collections::BTreeSet;
 
@@ -38,12 +40,12 @@ impl Core {
         }
     }
 
-    /// Returns how many other sides may each use the whole limit. Every unreachable node may be a
-    /// side of its own. If nothing is known of any node, all configured ones may be.
+    /// Returns how many other sides of a partition may each use the whole limit. Every unreachable node may
+    /// be a side of its own. Without contact to any node, every other configured node may be.
     fn free_sides(&self, now: Now) -> u64 {
         let unreachable = self.partition.unreachable.len() as u64;
         match self.local.config.partition {
-            // The others have served while this process was paused.
+            // This process was paused, and every peer may have served requests in the meantime.
             _ if unreachable == 0 && self.store_sync.is_resuming(now.mono) => {
                 self.local.live_peers().count() as u64
             }
@@ -58,7 +60,7 @@ impl Core {
         }
     }
 
-    /// Returns what the other sides may use while each has the whole limit.
+    /// Returns the most that the other sides of a partition may use together, if each has the whole limit.
     pub(in crate::core) fn usage_on_other_sides(
         &self,
         slot: Slot,
@@ -82,7 +84,7 @@ impl Core {
 }
 
 impl PartitionState {
-    /// Returns true if nodes are unreachable and limits are shared.
+    /// Returns true if partition quotas apply: nodes are missing, and the policy is `Share`.
     pub(super) fn has_quotas(&self, local: &LocalNode) -> bool {
         let lacks_nodes = !self.unreachable.is_empty() || self.at_start.is_some();
         local.config.partition == PartitionPolicy::Share && (lacks_nodes || self.isolated)
@@ -90,9 +92,9 @@ impl PartitionState {
 
     /// Returns among how many nodes quotas are divided.
     pub(super) fn quota_nodes(&self, local: &LocalNode) -> u64 {
-        let (partition, expected) = (self, self.expected_nodes(local));
-        let (_, known) = partition.visible_and_total(&partition.unreachable, expected);
-        if partition.unreachable.is_empty() || partition.at_start.is_some() {
+        let expected = self.expected_nodes(local);
+        let (_, known) = self.visible_and_total(&self.unreachable, expected);
+        if self.unreachable.is_empty() || self.at_start.is_some() {
             known.max(expected)
         } else {
             known
@@ -104,24 +106,22 @@ impl PartitionState {
         local.config.configured_nodes.max(at_start)
     }
 
-    /// Returns this node's part: one per known node. The live nodes of a side share the parts of
-    /// its dead nodes.
+    /// Returns this node's fraction of each limit. Each known node has one part, and the live nodes of a side
+    /// share the parts of its dead nodes.
     fn quota_part(&self, local: &LocalNode) -> QuotaFraction {
-        let (partition, nodes) = (self, self.quota_nodes(local));
-        if partition.unreachable.is_empty() {
-            // This process has never heard the missing nodes.
+        let nodes = self.quota_nodes(local);
+        if self.unreachable.is_empty() {
+            // This process started without reaching the missing nodes, so it takes only its own part.
             return QuotaFraction {
                 parts: 1,
                 of: nodes,
                 theirs: nodes.saturating_sub(1),
             };
         }
-        let (side, _) = partition.visible_and_total(&partition.unreachable, nodes);
+        let (side, _) = self.visible_and_total(&self.unreachable, nodes);
         let live = local.live_peers().map(|member| member.identity.node);
         let alive = live
-            .filter(|node| {
-                partition.full_membership.contains(node) && !partition.unreachable.contains(node)
-            })
+            .filter(|node| self.full_membership.contains(node) && !self.unreachable.contains(node))
             .count() as u64;
         let alive = (alive + 1).min(side);
         QuotaFraction {
@@ -162,8 +162,8 @@ impl PartitionState {
         })
     }
 
-    /// Returns true if this node gets one of the units that do not divide evenly. All nodes apply
-    /// the same rule, so a limit with fewer units than nodes stays usable.
+    /// Returns true if this node gets one unit of the remainder when `rest` is divided among the nodes. All
+    /// nodes apply the same rule, so a limit with fewer units than nodes stays usable.
     fn has_spare_unit(
         &self,
         counter: &Counter,
@@ -185,8 +185,8 @@ impl PartitionState {
         (before.count() as u64) < rest % nodes
     }
 
-    /// Returns what recently dead nodes may use. A node that is cut off looks like one that has
-    /// crashed, and starts each new window without the usage of this side.
+    /// Returns the most that nodes recently declared dead may still use. A partitioned node looks like a
+    /// crashed one, and starts each new window without this side's usage.
     pub(in crate::core) fn usage_of_dead_nodes(
         &self,
         slot: Slot,
@@ -220,17 +220,16 @@ impl PartitionState {
         slot: Slot,
         counter_sync: &CounterSync,
     ) -> u64 {
-        let (unreachable, counter_sync) = (&self.unreachable, counter_sync);
         let origins = counter_sync.cells().origins();
         origins
-            .filter(|(origin, _)| unreachable.contains(&origin.node))
+            .filter(|(origin, _)| self.unreachable.contains(&origin.node))
             .filter(|(origin, _)| counter_sync.holds_count(*origin))
             .flat_map(|(_, cells)| cells.of(slot).filter(|(epoch, _)| *epoch == 0))
             .fold(0, |sum, (_, state)| sum.saturating_add(state.held))
     }
 
-    /// Updates the baseline of a counter while all members are reachable. A process that starts with
-    /// quotas has what it knew then instead.
+    /// Updates the baseline of a counter while all members are reachable. A process that started during a
+    /// partition uses the usage that it knew at its start.
     pub(in crate::core) fn update_baseline(
         &self,
         slot: Slot,
@@ -271,7 +270,7 @@ fn limit(slot: Slot, counter_sync: &CounterSync) -> Option<u64> {
     counter_sync.counter(slot)?.limit()
 }
 
-/// Returns what was used and reserved when nodes became unreachable, as far as it still counts.
+/// Returns the usage and reservations from the start of the partition that are still in the window.
 fn used_before(
     slot: Slot,
     counter: &Counter,

@@ -1,4 +1,4 @@
-//! What was used of a limit when nodes became unreachable, and since then.
+//! Tracks the usage of a limit at the start of a partition, and the overshoot that the partition can cause.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use policy::Timestamp;
 /// Assumed duration of requests in flight, in milliseconds.
 const IN_FLIGHT_MS: u64 = 60_000;
 
-/// How long after a partition every node knows what the other sides have used.
+/// The time after a partition heals by which every node knows the usage of the other sides.
 const CONVERGED_AFTER: Duration = Duration::from_secs(10);
 
-/// What unreachable nodes have used.
+/// The usage of one limit on the nodes that are unreachable.
 #[derive(Debug, Default)]
 pub(crate) struct UnreachableUsage {
     /// `PartitionState::changes` at the last update.
@@ -18,20 +18,21 @@ pub(crate) struct UnreachableUsage {
     sum: u64,
 }
 
-/// What all sides may have used before a partition was detected, while that is in the window.
+/// The overshoot that partitions may have caused on one limit, for as long as it is in the window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PartitionOvershoot {
     amount: u64,
     until: Timestamp,
     /// When nodes were last unreachable.
-    apart_at: Timestamp,
-    /// Is added to `amount` if unreachable nodes are declared dead.
+    partitioned_at: Timestamp,
+    /// The further overshoot that is added to `amount` if the unreachable nodes are declared dead.
     taken: u64,
     /// `PartitionState::deaths` at the last update.
-    times: u64,
+    deaths: u64,
 }
 
-/// Totals by epoch, at a moment since which every member has been heard.
+/// The usage by epoch that all members are known to have seen. A candidate is confirmed once every member has
+/// been heard after it was taken.
 #[derive(Debug, Default)]
 pub(crate) struct Baseline {
     confirmed: Option<Box<[EpochUsage]>>,
@@ -39,19 +40,19 @@ pub(crate) struct Baseline {
     candidate_at: Option<Duration>,
 }
 
-/// An epoch, and a part of the usage in it.
+/// An epoch, and the usage of this node or of the other nodes in it.
 type EpochUsage = (i64, BaselineUsage);
 
 /// Usage of a counter, reservations included.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BaselineUsage {
     pub(crate) own: u64,
-    /// Of all nodes, this one included.
+    /// The usage of all nodes, including this one.
     pub(super) all: u64,
 }
 
 impl UnreachableUsage {
-    /// Returns true if the set of unreachable nodes changed.
+    /// Sets the usage of the unreachable nodes. Returns true if the set of those nodes has changed.
     pub(crate) fn update(&mut self, partition_changes: u64, sum: u64) -> bool {
         self.sum = sum;
         std::mem::replace(&mut self.partition_changes, partition_changes) != partition_changes
@@ -63,8 +64,8 @@ impl UnreachableUsage {
 }
 
 impl Baseline {
-    /// Returns true if every member has been heard since the last candidate. `heard` is when the
-    /// most silent of them was heard.
+    /// Returns true if every member has been heard since the last candidate was taken. `heard` is the oldest
+    /// time of last contact among the members.
     pub(crate) fn is_due(&self, heard: Duration) -> bool {
         self.candidate_at.is_none_or(|at| at < heard)
     }
@@ -107,14 +108,14 @@ impl PartitionOvershoot {
     }
 
     /// Updates the overshoot. During a partition, `partition` has both results of
-    /// `Quota::overshoot`. `of_dead` is what dead nodes may use, and `times` how often nodes were
+    /// `Quota::overshoot`. `of_dead` is what dead nodes may use, and `deaths` how often nodes were
     /// declared dead. The usage leaves the window at `until`; `None` for requests in flight, whose
     /// end is unknown.
     pub(crate) fn update(
         &mut self,
         partition: Option<(u64, u64)>,
         of_dead: Option<u64>,
-        times: u64,
+        deaths: u64,
         until: Option<Timestamp>,
         now: Timestamp,
     ) {
@@ -122,7 +123,7 @@ impl PartitionOvershoot {
             self.amount = self.amount.max(unnoticed);
             self.taken = self.taken.max(taken);
         }
-        let was_taken = std::mem::replace(&mut self.times, times) != times;
+        let was_taken = std::mem::replace(&mut self.deaths, deaths) != deaths;
         if was_taken {
             self.amount = self.amount.saturating_add(self.taken);
         }
@@ -131,7 +132,7 @@ impl PartitionOvershoot {
             self.amount = self.amount.max(of_dead.saturating_add(of_others));
         }
         if partition.is_some() || of_dead.is_some() || was_taken {
-            self.apart_at = now;
+            self.partitioned_at = now;
             self.until = until.unwrap_or(Timestamp(now.0.saturating_add(IN_FLIGHT_MS)));
         }
         if partition.is_none() || was_taken {
@@ -139,13 +140,13 @@ impl PartitionOvershoot {
         }
     }
 
-    /// Returns what partitions add to the bound. Once they are over, that is no more than `excess`, by
-    /// which the total exceeds the limit.
+    /// Returns the amount that partitions add to the maximum overshoot. Once the nodes have converged, it is
+    /// capped to `excess`, the amount by which the total really exceeds the limit.
     pub(crate) fn current(&mut self, excess: u64, now: Timestamp) -> u64 {
         if self.until <= now {
             self.amount = 0;
         }
-        if now.since(self.apart_at) >= CONVERGED_AFTER {
+        if now.since(self.partitioned_at) >= CONVERGED_AFTER {
             return self.amount.min(excess);
         }
         self.amount

@@ -15,7 +15,7 @@ impl Core {
     pub(in crate::core) fn on_frame(&mut self, id: u64, node: NodeKey, frame: Frame, now: Now) {
         let silence_timeout = silence_timeout(self.local.config.sync_interval);
         let Some(link) = self.local.link_mut(node).filter(|link| link.id == id) else {
-            // The link was closed meanwhile.
+            // The frame belongs to a link that has been closed since.
             return;
         };
         link.note_heard(silence_timeout, now.mono);
@@ -35,8 +35,7 @@ impl Core {
         match frame {
             Frame::Hello(_) => {}
             Frame::Digest(has) => {
-                let peer = self.local.peers.get_mut(&node);
-                if let Some(link) = peer.and_then(Peer::link_mut) {
+                if let Some(link) = self.local.link_mut(node) {
                     link.sync.digest(&has, self.counter_sync.cells());
                 }
             }
@@ -144,7 +143,7 @@ impl Core {
         let head = self.counter_sync.cells().seen(me);
         if let Some(link) = self.local.link_mut(node) {
             for (origin, ver) in acks {
-                // A peer cannot have more cells of this process than exist.
+                // A peer cannot acknowledge a version that this process has not published.
                 let ver = if origin == me { ver.min(head) } else { ver };
                 link.sync.acked(origin, ver, now.mono);
             }

@@ -25,7 +25,7 @@ use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::replication::MAX_RELAYED_ORIGINS;
 
-/// First and longest time between two dials.
+/// The backoff between attempts to open a link: from 100 ms up to 5 s.
 const REDIAL: Backoff = Backoff::from_millis(100, 5_000);
 
 /// A dial without a result is repeated after this time: the host may have slept.
@@ -36,16 +36,16 @@ const PING_INTERVAL: Duration = Duration::from_millis(500);
 const SMALL_CLUSTER_PING_INTERVAL: Duration = Duration::from_millis(250);
 const SMALL_CLUSTER_SIZE: usize = 10;
 
-/// Every link carries data within this many sync intervals, so that silence means a failure.
-const SAY_WITHIN: u32 = 2;
+/// Every link carries data within this many sync intervals, so that silence indicates a failure.
+const KEEPALIVE_INTERVALS: u32 = 2;
 
 /// A link that has been silent for this long is closed.
 const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval between digests to a random peer.
+/// The interval at which this node sends its version vector to a random peer, to find missing cells.
 const DIGEST_EVERY: Duration = Duration::from_secs(10);
 
-/// Interval and number of digests while cells may be missing, as after a member went down.
+/// The shorter interval between digests while cells may be missing, as after a member went down.
 const FAST_DIGEST_INTERVAL: Duration = Duration::from_millis(500);
 const FAST_DIGEST_COUNT: u32 = 8;
 
@@ -109,7 +109,7 @@ impl Core {
             let digest = self.counter_sync.digest();
             self.local.send(node, Frame::Digest(digest));
         } else if let Some(link) = self.local.link_mut(node) {
-            // Its cells are requested once the clocks are compared.
+            // Compare clocks first. The peer's cells are requested once cluster time is known.
             let number = link.new_ping();
             let sent = now.mono;
             self.local.send(node, Frame::Ping { number, sent });
@@ -128,6 +128,11 @@ impl Core {
         }
         self.revocations.send_revocations(node, &mut self.local);
         self.leader_tasks.send_outcomes(node, &mut self.local);
+    }
+
+    pub(super) fn close_link(&mut self, link: u64, node: NodeKey, now: Now) {
+        self.local.effects.push(Effect::CloseLink { link });
+        self.on_link_down(link, node, now);
     }
 
     pub(super) fn on_link_down(&mut self, id: u64, node: NodeKey, now: Now) {
@@ -154,8 +159,8 @@ impl Core {
             ..=SMALL_CLUSTER_SIZE => SMALL_CLUSTER_PING_INTERVAL,
             _ => PING_INTERVAL,
         };
-        let silence =
-            (self.local.config.sync_interval * SAY_WITHIN).saturating_sub(MAINTENANCE_INTERVAL);
+        let silence = (self.local.config.sync_interval * KEEPALIVE_INTERVALS)
+            .saturating_sub(MAINTENANCE_INTERVAL);
         for (node, peer) in &mut self.local.peers {
             let Some(link) = peer.link_mut() else {
                 continue;
@@ -169,8 +174,7 @@ impl Core {
             }
         }
         for (node, link) in dead {
-            self.local.effects.push(Effect::CloseLink { link });
-            self.on_link_down(link, node, now);
+            self.close_link(link, node, now);
         }
         for (node, number) in pings {
             let sent = now.mono;
@@ -191,15 +195,14 @@ impl Core {
             .request_relays(now, &self.partition, &self.counter_sync, &mut self.local);
     }
 
-    /// Restarts every link and reads the store again. That brings back the cells that were rejected
-    /// for lack of room, or because they seemed too far ahead before cluster time jumped.
+    /// Restarts every link and reads the store again. This recovers cells that were rejected for lack of
+    /// room, or that seemed too far in the future before cluster time jumped.
     pub(super) fn resync_all(&mut self, now: Now) {
         self.counter_sync.mark_incomplete();
         self.store_sync.reload_at(now.mono);
         for node in self.local.linked() {
             if let Some(link) = self.local.link(node).map(|link| link.id) {
-                self.local.effects.push(Effect::CloseLink { link });
-                self.on_link_down(link, node, now);
+                self.close_link(link, node, now);
             }
         }
     }
@@ -219,7 +222,6 @@ impl Core {
             .on_exchange_response(to, result, now.mono);
     }
 
-    /// Applies the effects of membership.
     pub(super) fn apply_membership_effects(&mut self, now: Now) {
         for effect in self.local.membership.take_effects() {
             match effect {
@@ -259,13 +261,13 @@ impl Core {
 
     fn on_member_up(&mut self, origin: Origin, now: Now) {
         self.local.figures.members_up += 1;
-        // Failures from before it was up do not matter now.
+        // Reset the dial backoff, because failures from before the member came up are irrelevant.
         self.local.peers.entry(origin.node).or_default().dial = Default::default();
         self.local.members_changed = true;
         self.local.name_taken = self.local.membership.name_taken_by();
         let mut origins = self.counter_sync.cells().origins().map(|(known, _)| known);
         if origins.any(|known| known.node == origin.node && known.boot < origin.boot) {
-            // Its last run may have stored more than it sent.
+            // The member's previous process may have stored more usage than it sent, so reload the store.
             self.store_sync
                 .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
         }
@@ -281,15 +283,9 @@ impl Core {
         self.local.members_changed = true;
         self.local.name_taken = self.local.membership.name_taken_by();
         self.anti_entropy.hurry_digests(now.mono);
-        // A member that leaves closes its links itself: its last cells may still be on their way.
-        let closing = self
-            .local
-            .link(origin.node)
-            .filter(|link| link.hello.origin == origin && !left)
-            .map(|link| link.id);
-        if let Some(link) = closing {
-            self.local.effects.push(Effect::CloseLink { link });
-            self.on_link_down(link, origin.node, now);
+        // A member that leaves closes its own links, because its last cells may still be in flight.
+        if !left && let Some(link) = self.local.link_to(origin) {
+            self.close_link(link.id, origin.node, now);
         }
         self.store_sync
             .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
@@ -309,17 +305,17 @@ impl LocalNode {
     /// Sends a frame to a node, if there is a link.
     pub(super) fn send(&mut self, node: NodeKey, frame: Frame) {
         if let Some(link) = self.link_mut(node) {
-            link.said = true;
+            link.has_sent = true;
             let link = link.id;
             self.effects.push(Effect::Frame { link, frame });
         }
     }
 
-    /// Sends a frame to every linked node but one.
+    /// Sends a frame to every linked node other than `except`.
     pub(super) fn send_all(&mut self, frame: &Frame, except: Option<NodeKey>) {
         for (node, peer) in &mut self.peers {
             if let Some(link) = peer.link_mut().filter(|_| Some(*node) != except) {
-                link.said = true;
+                link.has_sent = true;
                 self.effects.push(Effect::Frame {
                     link: link.id,
                     frame: frame.clone(),
@@ -330,19 +326,16 @@ impl LocalNode {
 
     /// Sends a frame to all linked nodes of this region.
     pub(super) fn send_region(&mut self, frame: &Frame) {
-        let nodes = self.peers.iter();
-        let nodes = nodes.filter(|(_, peer)| {
-            let region = peer.link().map(|link| &link.hello.region);
-            region == Some(&self.config.region)
-        });
-        let nodes: Vec<NodeKey> = nodes.map(|(node, _)| *node).collect();
-        for node in nodes {
-            self.send(node, frame.clone());
+        for node in self.linked() {
+            let region = self.link(node).map(|link| &link.hello.region);
+            if region == Some(&self.config.region) {
+                self.send(node, frame.clone());
+            }
         }
     }
 
-    /// Returns true if the node is known by another name than its certificate has: then it is a
-    /// different node. A renamed node returns with a later boot, after its last link has ended.
+    /// Returns true if this node key is known under another name than the hello has, which means a different
+    /// node. A renamed node returns with a later boot number, after its last link has ended.
     fn is_named_otherwise(&self, hello: &Hello) -> bool {
         let linked = self.link(hello.origin.node);
         let member = self.membership.by_node(hello.origin.node);
@@ -420,8 +413,8 @@ impl LocalNode {
         }
     }
 
-    /// Removes members that have been down for `forget_after`, and the peers of all that are gone. Only
-    /// the store can show that a member has ended: a silent one may be cut off, and still hold leases.
+    /// Removes members that have been down for `forget_after`, and the state of peers that are gone. Only the
+    /// store can show that a member has ended: a silent member may be partitioned, and still hold leases.
     pub(super) fn forget_peers(&mut self, heartbeats: &HeartbeatTable, now: Now) {
         let (forget_after, is_current) = (self.config.forget_after, !heartbeats.is_late(now.mono));
         self.membership.forget(|member| {
@@ -437,8 +430,7 @@ impl LocalNode {
 }
 
 impl CounterSync {
-    /// Returns the known version of each origin. It is 0 for cells from the store, which have no
-    /// version.
+    /// Returns this node's version vector. The version is 0 for cells from the store, which have none.
     pub(super) fn digest(&self) -> Vec<(Origin, u64)> {
         self.cells()
             .origins()
@@ -446,12 +438,9 @@ impl CounterSync {
             .collect()
     }
 
-    /// Sends a digest to every linked node, which responds with what this node lacks.
+    /// Sends the version vector to every linked node, which responds with the cells that this node lacks.
     pub(super) fn send_digest_to_all(&self, local: &mut LocalNode) {
-        for node in local.linked() {
-            let digest = self.digest();
-            local.send(node, Frame::Digest(digest));
-        }
+        local.send_all(&Frame::Digest(self.digest()), None);
     }
 }
 

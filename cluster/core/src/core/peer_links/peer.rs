@@ -13,24 +13,23 @@ use crate::replication::LinkSync;
 /// Number of round trips that are kept. The fastest of them gives the best clock offset.
 const ROUND_TRIP_SAMPLES: usize = 8;
 
-/// Upper bound of the time for which a link may be silent.
+/// The longest that a link may be silent before it counts as quiet, however slow it usually is.
 const MAX_LINK_SILENCE: Duration = Duration::from_secs(3);
 
-/// One other node.
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
     link: Option<PeerLink>,
     pub(super) dial: Dial,
-    /// Version of its build; empty until its first link.
+    /// The peer's build version; empty until its first link.
     pub(super) build: String,
     heard: Option<Duration>,
-    /// It has not reached the store for longer than a term lasts.
+    /// True if the peer has not reached the store for longer than a leader's lease lasts.
     pub(super) store_away: bool,
-    /// What it has of the entities and of the configuration.
+    /// The peer's applied entity revision and configuration hashes.
     pub(in crate::core) entities: PeerEntities,
 }
 
-/// The attempts to open a link to it.
+/// The state of the attempts to open a link to one peer.
 #[derive(Debug, Default)]
 pub(crate) struct Dial {
     /// When the pending attempt began.
@@ -45,19 +44,19 @@ pub(crate) struct PeerLink {
     pub(super) id: u64,
     pub(super) hello: Hello,
     pub(super) since: Duration,
-    /// When data last arrived.
+    /// When data last arrived over this link.
     pub(super) heard: Duration,
     /// True if something was sent since the last call of [`Self::has_been_silent`].
-    pub(super) said: bool,
-    /// When something was last sent, as of that call.
-    spoke: Duration,
-    /// When it was first heard after a silence that was too long.
+    pub(super) has_sent: bool,
+    /// When something was last sent, as of the last call of [`Self::has_been_silent`].
+    sent_at: Duration,
+    /// When data arrived again after a silence that was too long; `None` once a later ping was answered.
     resumed: Option<Duration>,
-    /// How long it may be silent, as calculated when it was last heard.
+    /// How long the link may be silent. It is recomputed whenever data arrives.
     silence_timeout: Duration,
     /// The exchange of cells over this link.
     pub(in crate::core) sync: LinkSync,
-    /// The peer has sent everything that the first digest requested.
+    /// True once the peer has sent all cells that this node's first digest requested.
     pub(super) caught_up: bool,
     pub(super) next_ping: Duration,
     pub(super) pings: u64,
@@ -85,7 +84,7 @@ impl Peer {
         self.link = Some(link);
     }
 
-    /// Removes the link with this number.
+    /// Removes and returns the link, if it is the one with the number `id`.
     pub(super) fn take_link(&mut self, id: u64) -> Option<PeerLink> {
         self.link.take_if(|link| link.id == id)
     }
@@ -94,22 +93,22 @@ impl Peer {
         self.heard = Some(now);
     }
 
-    /// Returns when data last arrived from it.
+    /// Returns when data last arrived from the peer.
     pub(crate) fn heard(&self) -> Option<Duration> {
         self.heard
     }
 
-    /// Returns the version of its build; empty until its first link.
+    /// Returns the peer's build version; empty until its first link.
     pub(crate) fn build(&self) -> &str {
         &self.build
     }
 
-    /// Returns true if it has not reached the store for longer than a term lasts.
+    /// Returns true if the peer has not reached the store for longer than a leader's lease lasts.
     pub(crate) fn has_lost_store(&self) -> bool {
         self.store_away
     }
 
-    /// Returns how often it could not be connected to since the last link.
+    /// Returns the number of failed attempts to connect to the peer since its last link.
     pub(crate) fn dial_failures(&self) -> u32 {
         self.dial.failures
     }
@@ -123,8 +122,8 @@ impl PeerLink {
             hello,
             since: now,
             heard: now,
-            said: false,
-            spoke: now,
+            has_sent: false,
+            sent_at: now,
             resumed: None,
             silence_timeout: MAX_LINK_SILENCE,
             caught_up: false,
@@ -161,9 +160,8 @@ impl PeerLink {
         self.caught_up
     }
 
-    /// Records that something was sent.
     pub(crate) fn note_sent(&mut self) {
-        self.said = true;
+        self.has_sent = true;
     }
 
     /// Returns the number of a new ping.
@@ -172,7 +170,8 @@ impl PeerLink {
         self.pings
     }
 
-    /// Adds the answer to a ping; `raw` is this node's own wall clock now.
+    /// Records the reply to a ping. `wall` is the peer's wall clock, and `raw` is this node's uncorrected
+    /// one.
     pub(super) fn add_sample(&mut self, rtt: Duration, wall: Timestamp, raw: Timestamp) {
         if self.samples.len() == ROUND_TRIP_SAMPLES {
             self.samples.pop_front();
@@ -196,18 +195,18 @@ impl PeerLink {
         }
     }
 
-    /// Counts the time in which this node did not run as no silence of the peer.
+    /// Discounts the time `passed`, in which this process was paused, from the link's silence.
     pub(crate) fn excuse_silence(&mut self, passed: Duration, now: Duration) {
         self.heard = (self.heard + passed).min(now);
     }
 
-    /// Records that data arrived. `least` is the lower bound of the allowed silence.
+    /// Records that data arrived, and updates the silence timeout, which is at least `least`.
     pub(crate) fn note_heard(&mut self, least: Duration, now: Duration) {
         if self.silent_for(now) >= self.silence_timeout {
             self.resumed = Some(now);
         }
         self.heard = now;
-        // A slow link may be silent for longer. The bound changes only when data arrives.
+        // A slow link may be silent for longer. The timeout changes only when data arrives.
         let usual = self.sync.usual_lag(now) * 2;
         self.silence_timeout = usual.min(MAX_LINK_SILENCE).max(least);
     }
@@ -217,13 +216,13 @@ impl PeerLink {
         self.silent_for(now) >= self.silence_timeout
     }
 
-    /// Records the answer to a ping from the time `sent`: everything that the peer sent before its
-    /// answer has arrived.
+    /// Records the reply to a ping from the time `sent`. All data that the peer sent before the reply has
+    /// arrived.
     pub(crate) fn note_echo(&mut self, sent: Duration) {
         self.resumed = self.resumed.filter(|resumed| sent < *resumed);
     }
 
-    /// Returns true if everything has arrived that the peer sent before the link was up or during a
+    /// Returns true if the link has no backlog: the peer has caught up, and has answered a ping after any
     /// silence.
     pub(crate) fn is_steady(&self) -> bool {
         self.caught_up && self.resumed.is_none()
@@ -231,10 +230,10 @@ impl PeerLink {
 
     /// Returns true if nothing has been sent for the time `silence`. Must be called often.
     pub(crate) fn has_been_silent(&mut self, silence: Duration, now: Duration) -> bool {
-        if std::mem::take(&mut self.said) {
-            self.spoke = now;
+        if std::mem::take(&mut self.has_sent) {
+            self.sent_at = now;
         }
-        now.saturating_sub(self.spoke) >= silence
+        now.saturating_sub(self.sent_at) >= silence
     }
 
     pub(crate) fn silent_for(&self, now: Duration) -> Duration {
@@ -242,7 +241,7 @@ impl PeerLink {
     }
 }
 
-/// Milliseconds as a signed number.
+/// Converts a timestamp to signed milliseconds since 1970, saturating.
 pub(crate) fn signed(time: Timestamp) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }

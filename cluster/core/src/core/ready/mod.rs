@@ -1,10 +1,10 @@
 //! Decides when a starting node may count usage, and when it may serve.
 //!
-//! A node serves only after it has merged what the others counted, so that a restart does not renew
-//! a budget, and not while a peer has newer entities, so that no revoked key becomes valid again.
-//! If neither the store nor a peer responds, it serves after 10 s from its local copy and reports
-//! it; without a local copy it does not serve. Nothing is counted before the clock was compared
-//! with those of the others, because a wrong clock would start new windows too early.
+//! A node serves only after it has merged the usage of the other nodes, so that a restart does not renew a
+//! budget. It does not serve while a peer has newer entities, so that no revoked key becomes valid again. If
+//! neither the store nor a peer responds, it serves from its local copy after 10 s and reports that. Without
+//! a local copy it does not serve. It counts nothing before it has compared its clock with its peers' clocks,
+//! because a wrong clock would start new windows too early.
 
 pub(super) mod state;
 
@@ -18,8 +18,8 @@ use crate::time::CLOCK_TOLERANCE_MS;
 /// Longest wait for the first measurement of another clock.
 const CLOCK_SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Longest wait for further clocks after the first one.
-const CLOCK_MORE: Duration = Duration::from_secs(1);
+/// How long to wait for further peers' clocks after the first one was measured.
+const FURTHER_CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
     /// Records that this node has no local copy of entities and counts.
@@ -27,10 +27,10 @@ impl Core {
         self.ready.starts_empty = true;
     }
 
-    /// Goes by the store's clock until a peer's is measured, if this node's own is so far ahead that
-    /// the others would reject its cells. Otherwise the first node to start would count in windows
-    /// of its own, and its time could not go back once they join. If the store's clock is the wrong
-    /// one, this node's time jumps ahead then.
+    /// Follows the store's clock until a peer's clock is measured, if this node's clock is so far ahead that
+    /// peers would reject its cells. Otherwise the first node to start would count in future windows, and
+    /// could not go back once peers join. If the store's clock is the wrong one, cluster time jumps ahead at
+    /// that point.
     pub fn compare_clock_with_store(&mut self, ahead: Duration) {
         if self.local.config.seeds_expected && ahead > Duration::from_millis(CLOCK_TOLERANCE_MS) {
             let ms = i64::try_from(ahead.as_millis()).unwrap_or(i64::MAX);
@@ -42,8 +42,9 @@ impl Core {
         }
     }
 
-    /// Keeps this node from starting in windows that have ended, if its own clock or that of the only
-    /// peer is far behind. `offset_ms` leads to a time that the store's clock and its records have reached.
+    /// Keeps this node from starting in windows that have ended, if its clock or its only peer's clock is far
+    /// behind. The wall clock plus `offset_ms` is a time that the store's clock and records have already
+    /// reached.
     pub fn start_no_earlier_than(&mut self, offset_ms: i64) {
         if !self.local.config.seeds_expected {
             return;
@@ -57,7 +58,7 @@ impl Core {
         self.clock.set_least_start(offset_ms);
     }
 
-    /// Requests what was counted before, as soon as cluster time is known.
+    /// Decides when cluster time is known, and then requests the existing usage from the peers.
     pub(super) fn update_clock_readiness(&mut self, now: Now) {
         if self.ready.clock_known {
             return;
@@ -79,13 +80,13 @@ impl Core {
         let enough = self
             .ready
             .measured
-            .is_some_and(|at| since(at) >= CLOCK_MORE);
+            .is_some_and(|at| since(at) >= FURTHER_CLOCKS_TIMEOUT);
         let waited = since(self.ready.began) >= CLOCK_SAMPLE_TIMEOUT;
-        // The ports of nodes that start together are closed for a moment.
-        // Without a list of peers, only the database can tell that there are none.
+        // Wait briefly before concluding that this node is alone: nodes that start together open their ports
+        // at different times. Without a list of peers, only the database can show that there are none.
         let has_no_peers = !self.local.config.seeds_expected
             && (self.heartbeats.were_read() || !self.store_sync.is_ok());
-        let started = has_no_peers || since(self.ready.began) >= CLOCK_MORE;
+        let started = has_no_peers || since(self.ready.began) >= FURTHER_CLOCKS_TIMEOUT;
         if all || enough || waited || started && self.ready.is_alone(&self.local) {
             self.ready.clock_known = true;
             self.clock.disable_stepping();
@@ -100,7 +101,8 @@ impl Core {
         if self.ready.caught_up || self.heartbeats.is_locked_out(&self.ready) {
             return;
         }
-        // Such nodes have no link to this one, so each side would spend the whole of every limit.
+        // Nodes before version 0.5 have no link to this one, so each group would spend the whole of every
+        // limit.
         if !self.local.lacking(CAP_VERSION_0_5).is_empty() {
             return;
         }
@@ -116,7 +118,7 @@ impl Core {
             // The node may become a leader from now on.
             self.local.members_changed = true;
             if !self.ready.loaded {
-                // A peer may have read the store since it answered this node's first digest.
+                // A peer may have loaded the store since it responded to this node's first digest.
                 self.anti_entropy.hurry_digests(now.mono);
             }
             tracing::info!(
@@ -129,8 +131,8 @@ impl Core {
 }
 
 impl StartupState {
-    /// Returns true if this node has entities to serve with: from an earlier run, or as new as
-    /// those of its peers.
+    /// Returns true if this node has entities to serve with: from an earlier run, or as new as its peers'
+    /// entities.
     fn has_entities(&self, entity_sync: &EntitySync, local: &LocalNode) -> bool {
         if !self.starts_empty {
             return true;
@@ -138,12 +140,12 @@ impl StartupState {
         let linked = local.peers.values().filter(|peer| peer.link().is_some());
         match linked.filter_map(|peer| peer.entities.applied()).max() {
             Some(theirs) => entity_sync.applied().unwrap_or(0) >= theirs,
-            // Without a peer, they must come from the store.
+            // Without a peer, the entities must come from the store.
             None => self.loaded && entity_sync.applied().is_some(),
         }
     }
 
-    /// Returns true if there is no other node to ask.
+    /// Returns true if no peer is live, and all seeds have been tried.
     fn is_alone(&self, local: &LocalNode) -> bool {
         let expects = local.config.seeds_expected;
         let settled = || self.seeds_known && local.membership.seeds_settled();
@@ -151,16 +153,16 @@ impl StartupState {
     }
 }
 
-/// Returns true if a reachable node has yet to send all that it knows. Only one node may know
-/// what an earlier run of this node used last.
+/// Returns true if a reachable peer has yet to send all its cells. Any one peer may be the only node that has
+/// the last usage of this node's previous process.
 fn awaits_counts(partition: &PartitionState, local: &LocalNode) -> bool {
     let nodes = local.live_peers().map(|member| member.identity.node);
     let mut reachable = nodes.filter(|node| !partition.is_unreachable(*node));
     reachable.any(|node| !local.link(node).is_some_and(PeerLink::is_caught_up))
 }
 
-/// Returns true if this node knows which nodes have a heartbeat in the store but are
-/// unreachable. Limits are shared with them.
+/// Returns true once this node knows which nodes have a heartbeat but are unreachable, because it must share
+/// limits with them.
 fn knows_non_members(now: Now, heartbeats: &HeartbeatTable, local: &LocalNode) -> bool {
     let mut non_members = heartbeats.non_members();
     !local.config.seeds_expected

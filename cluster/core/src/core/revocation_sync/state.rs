@@ -7,7 +7,7 @@ use crate::message::MessageId;
 use crate::origin::NodeKey;
 use crate::view::AppliedOn;
 
-/// Most revocations that are kept. Beyond it, the oldest are in the store only.
+/// The most revocations that are kept in memory. Older ones are only in the store.
 const MAX_REVOCATIONS: usize = 65_536;
 
 /// Most revocations in the view, which shows on how many nodes each one is in force.
@@ -17,14 +17,14 @@ const MAX_SHOWN_REVOCATIONS: usize = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct RevocationSync {
     pub(super) by_hash: BTreeMap<String, KnownRevocation>,
-    /// Hashes by age.
+    /// The revoked hashes, oldest first.
     pub(super) order: VecDeque<String>,
     /// The hashes of each message that is not acknowledged yet.
     pub(super) sent: BTreeMap<MessageId, (NodeKey, Vec<String>)>,
     pub(super) sent_order: VecDeque<MessageId>,
-    /// Revocations that still have to be sent to new peers. A link has no room for all at once.
+    /// Revocations that are still to be sent to new peers, because a link cannot queue all at once.
     pub(super) unsent: BTreeMap<NodeKey, Vec<String>>,
-    /// Messages of peers that are acknowledged once these hashes are in force here.
+    /// Messages from peers that this node acknowledges once all their hashes are revoked here.
     pub(super) pending_acks: Vec<(NodeKey, MessageId, BTreeSet<String>)>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct KnownRevocation {
 }
 
 impl RevocationSync {
-    /// Returns true if the next revocation would replace one that the store lacks.
+    /// Returns true if the next revocation would evict one that the store does not have yet.
     pub(crate) fn is_full(&self) -> bool {
         let oldest = self.order.front().and_then(|hash| self.by_hash.get(hash));
         self.order.len() >= MAX_REVOCATIONS && oldest.is_some_and(|oldest| !oldest.persisted)

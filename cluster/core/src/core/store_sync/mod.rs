@@ -2,6 +2,10 @@
 //!
 //! A cell that the store does not have stays queued until it is written or its window has ended,
 //! however long the store is unreachable. One surviving node writes the cells of a dead process.
+//!
+//! For example, 5,000 cells change at once. They are written in batches of 2,000, 2,000 and 1,000, about 400
+//! ms apart. If a write fails, its cells return to the queue. A cell holds a total, so writing it twice is
+//! harmless.
 
 pub(super) mod state;
 
@@ -21,19 +25,19 @@ const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// Interval between writes while more cells are queued: at most 5,000 cells a second.
 const NEXT_PART: Duration = Duration::from_millis(400);
 
-/// Wait before a failed load of cells or task outcomes is repeated.
+/// The delay before a failed load of cells or task outcomes is retried.
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
 
-/// Wait after the death of a process, because its last usage reaches the store a little later.
+/// The delay between the death of a process and a reload, because its last usage reaches the store late.
 pub(super) const RELOAD_AFTER_DEATH: Duration = Duration::from_secs(5);
 
 impl Core {
     /// Sends the store requests that are due.
     pub(super) fn poll_store(&mut self, now: Now) {
-        // Each request is answered, however late. Repeating one would only slow the store down.
+        // The driver replies to every request eventually, so repeating one would only slow the store down.
         let mono = now.mono;
         let may_load = self.ready.knows_clock() && self.store_sync.asked_load.is_none();
-        // Nodes that this one does not hear may still reach the store.
+        // Silent nodes may still reach the store, so reload it regularly to learn their usage.
         let is_uninformed = self.partition.has_silent_nodes();
         if may_load && is_uninformed && self.store_sync.ok && mono >= self.store_sync.next_refresh {
             self.store_sync.reload_at(mono);
@@ -41,7 +45,7 @@ impl Core {
         if may_load && self.store_sync.next_load.is_some_and(|at| mono >= at) {
             self.store_sync.asked_load = Some(mono);
             if !self.ready.has_loaded() {
-                // Earlier runs of this node must be known before their cells count.
+                // Read the heartbeats first, to recognize the cells of this node's earlier processes.
                 self.local.request_store(StoreRequest::ReadHeartbeats);
             }
             self.local.request_store(StoreRequest::LoadCells);
@@ -79,7 +83,8 @@ impl Core {
             self.store_sync
                 .write_cells_again(now.mono, &self.counter_sync, &self.local);
         }
-        // Not at the failure: nodes that start during an outage learn these cells later.
+        // Queue loaded cells only when the store is back: a node that starts during an outage learns them
+        // later.
         if is_reconnect || !self.store_sync.ok && reply.is_ok() {
             self.store_sync
                 .write_loaded_cells_again(now.mono, &self.counter_sync, &self.local);
@@ -146,8 +151,7 @@ impl Core {
 
     fn cells_loaded(&mut self, result: Result<&[(Origin, WireCell)], &()>, now: Now) {
         if result.is_ok() && !self.ready.knows_clock() {
-            // Unrequested cells of the previous process. They are loaded once cluster time is
-            // known.
+            // These cells arrived unrequested. They are loaded again once cluster time is known.
             return;
         }
         match result {
@@ -185,12 +189,12 @@ impl StoreSync {
             return;
         }
         if self.dirty.is_empty() {
-            (self.then_since, self.round) = (Some(now), now);
+            (self.next_dirty_since, self.round) = (Some(now), now);
         } else if self.written < before {
-            // The round has started again from the first cell.
-            (self.then_since, self.round) = (Some(self.round), now);
+            // The pass over the queue has wrapped around to the first cell.
+            (self.next_dirty_since, self.round) = (Some(self.round), now);
         } else {
-            self.then_since = self.dirty_since;
+            self.next_dirty_since = self.dirty_since;
         }
         if !self.dirty.is_empty() {
             self.next_flush = now + NEXT_PART;
@@ -214,8 +218,8 @@ impl StoreSync {
         }
     }
 
-    /// Writes all cells of this node and those that it has adopted, because it leaves. The store may
-    /// have lost some in a failover that no node noticed, and they may exist nowhere else afterwards.
+    /// Writes all own and adopted cells again before this node leaves. The store may have lost some in an
+    /// unnoticed failover, and they may exist nowhere else afterwards.
     pub(super) fn flush_all_again(
         &mut self,
         now: Duration,
@@ -225,7 +229,7 @@ impl StoreSync {
         if !self.ok {
             return;
         }
-        for origin in self.heir_of.clone() {
+        for origin in self.adopted.clone() {
             self.queue_cells_of(origin, now, counter_sync);
         }
         self.queue_cells_of(local.config.me, now, counter_sync);
@@ -242,7 +246,7 @@ impl StoreSync {
         self.flushing = false;
         if ok {
             let left = !self.dirty.is_empty();
-            self.dirty_since = self.then_since.filter(|_| left);
+            self.dirty_since = self.next_dirty_since.filter(|_| left);
             return;
         }
         self.round = self.dirty_since.unwrap_or(now.mono);
@@ -253,16 +257,15 @@ impl StoreSync {
         }
     }
 
-    /// Queues all cells that this node writes, because a store that is away may come back with
-    /// an older state.
+    /// Queues all cells that this node writes, because an unavailable store may come back with older data.
     fn write_cells_again(&mut self, now: Duration, counter_sync: &CounterSync, local: &LocalNode) {
         self.queue_cells_of(local.config.me, now, counter_sync);
-        // They are adopted again before the next write.
-        self.heir_of.clear();
+        // The cells of dead processes are adopted again before the next write.
+        self.adopted.clear();
     }
 
-    /// Queues this node's part of the cells that came from the store or its local copy, as all do after
-    /// a restart of the whole cluster. They have no version, so no node adopts them.
+    /// Queues this node's part of the cells that were loaded from the store or a local copy. After a restart
+    /// of the whole cluster, that applies to all cells. They have no version, so no node adopts them.
     fn write_loaded_cells_again(
         &mut self,
         now: Duration,
@@ -286,7 +289,7 @@ impl StoreSync {
         }
     }
 
-    /// Queues the cells of dead processes for which this node is chosen.
+    /// Queues the cells of the dead processes that rendezvous hashing assigns to this node.
     fn adopt_orphaned_cells(
         &mut self,
         now: Duration,
@@ -303,20 +306,20 @@ impl StoreSync {
             })
             .map(|(origin, _)| origin)
             .collect();
-        let mut heir_of = BTreeSet::new();
+        let mut adopted = BTreeSet::new();
         for origin in dead {
             if !is_chosen_for(origin, &live, local) {
                 continue;
             }
-            if !self.heir_of.contains(&origin) {
+            if !self.adopted.contains(&origin) {
                 self.queue_cells_of(origin, now, counter_sync);
             }
-            heir_of.insert(origin);
+            adopted.insert(origin);
         }
-        self.heir_of = heir_of;
+        self.adopted = adopted;
     }
 
-    /// Queues further cells of a dead process for which this node is chosen.
+    /// Queues newly received cells of a dead process, if this node has adopted that process.
     pub(super) fn mark_adopted_cells(
         &mut self,
         origin: Origin,
@@ -324,7 +327,7 @@ impl StoreSync {
         now: Now,
         counter_sync: &CounterSync,
     ) {
-        if !self.heir_of.contains(&origin) {
+        if !self.adopted.contains(&origin) {
             return;
         }
         for cell in cells {
@@ -356,7 +359,7 @@ impl StoreReply {
             Self::EntitiesSince { result, .. } => result.is_ok(),
             Self::SealWindows { result, .. } => result.is_ok(),
             Self::Reconnected => true,
-            // They come from the local disk.
+            // These cells come from the local disk, so they do not show that the store is reachable.
             Self::KeptCells(_) => false,
         }
     }

@@ -8,42 +8,42 @@ use crate::cell::CellKey;
 use crate::message::WireCell;
 use crate::origin::Origin;
 
-/// Shortest interval between two loads that replace the reports of silent nodes.
+/// The shortest interval between two loads that fetch the usage of silent nodes from the store.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 
-/// The interval is at least so many times as long as a load takes, to spare a large store.
+/// Loads for silent nodes pause for at least this many times the duration of one load, to spare the store.
 const REFRESH_FACTOR: u32 = 20;
 
 /// The state of the synchronization with the store.
 #[derive(Debug, Default)]
 pub(crate) struct StoreSync {
     pub(super) dirty: BTreeSet<(Origin, CellKey)>,
-    /// The last cell that was written. The next write continues after it, so that all have their
-    /// turn.
+    /// The last cell that was written. The next write continues after it, so that no cell starves.
     pub(super) written: Option<(Origin, CellKey)>,
     /// When the oldest cell that the store does not have was counted.
     pub(super) dirty_since: Option<Duration>,
-    /// When the current round over all queued cells began: the next one has no older ones.
+    /// When the current pass over the queue began. Cells that remain for the next pass changed after this
+    /// time.
     pub(super) round: Duration,
     /// The next value of `dirty_since`, once the pending write succeeds.
-    pub(super) then_since: Option<Duration>,
+    pub(super) next_dirty_since: Option<Duration>,
     /// True while cells are being written.
     pub(super) flushing: bool,
     pub(super) next_flush: Duration,
     /// Dead processes whose cells this node writes.
-    pub(super) heir_of: BTreeSet<Origin>,
+    pub(super) adopted: BTreeSet<Origin>,
     pub(super) next_load: Option<Duration>,
-    /// The latest load that was scheduled, if it is not the next one.
+    /// The latest time for which a load is scheduled. It follows the load at `next_load` if it is later.
     pub(super) last_load: Option<Duration>,
     pub(super) asked_load: Option<Duration>,
-    /// When the cells may be loaded again because nodes are silent.
+    /// The earliest time of the next load that fetches the usage of silent nodes.
     pub(super) next_refresh: Duration,
     /// When this process continued after its last pause.
     resumed_at: Option<Duration>,
     pub(super) next_outcomes: Option<Duration>,
-    /// The cells of each file on this node's disk, until cluster time is known.
+    /// The cells from each local file, which are merged once cluster time is known.
     kept: Vec<Vec<(Origin, WireCell)>>,
-    /// True if the last request succeeded.
+    /// True if the last request to the store succeeded.
     pub(super) ok: bool,
 }
 
@@ -56,7 +56,7 @@ impl StoreSync {
         }
     }
 
-    /// Queues cells that changed.
+    /// Queues changed cells of `origin` for the next write to the store.
     pub(crate) fn mark_dirty(&mut self, origin: Origin, keys: &[CellKey], now: Duration) {
         if !keys.is_empty() {
             self.dirty_since.get_or_insert(now);
@@ -80,10 +80,10 @@ impl StoreSync {
         self.last_load = self.last_load.max(Some(at));
     }
 
-    /// Records that this process has not run for a while, and loads what the others have used.
+    /// Records that this process was paused, and schedules a load of the usage that it has missed.
     pub(crate) fn note_pause(&mut self, now: Duration) {
         self.resumed_at = Some(now);
-        // A load that stalls this thread must not cause the next one at once.
+        // If a load caused the pause, wait for `next_refresh`, or loads would follow each other without end.
         self.reload_at(now.max(self.next_refresh));
     }
 
@@ -92,7 +92,7 @@ impl StoreSync {
         self.resumed_at.is_some_and(|at| now < at + REFRESH_EVERY)
     }
 
-    /// Records a successful load. Loads that were scheduled for after its request remain.
+    /// Records a successful load. Loads that were scheduled for a time after it was requested stay scheduled.
     pub(crate) fn loaded(&mut self, now: Duration) {
         let asked = self.asked_load.take();
         let took = now.saturating_sub(
@@ -107,7 +107,7 @@ impl StoreSync {
         self.next_load = self.next_load.filter(is_open).or(self.last_load);
     }
 
-    /// Returns true if the last request succeeded.
+    /// Returns true if the last request to the store succeeded.
     pub(crate) fn is_ok(&self) -> bool {
         self.ok
     }
@@ -117,7 +117,7 @@ impl StoreSync {
         self.kept.push(cells);
     }
 
-    /// Takes the cells from this node's disk.
+    /// Takes the cells from local files that were waiting for cluster time to be known.
     pub(crate) fn take_kept(&mut self) -> Vec<Vec<(Origin, WireCell)>> {
         std::mem::take(&mut self.kept)
     }

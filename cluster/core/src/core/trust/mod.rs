@@ -1,12 +1,15 @@
-//! Makes the database define the cluster: nodes that share it find each other, and no others count.
+//! Uses the database to define the cluster: nodes that share it find each other, and other nodes are refused.
 //!
-//! The secret cannot tell a staging node from a production one if its configuration was copied, and the
-//! data cannot if the database was copied too. But a process's current heartbeat is only in its own
-//! database. So a fresh row *proves* that a peer shares this database. If a peer announces that it has
-//! renewed its heartbeat and a later read does not show that, it has another one and is *refused*.
+//! A staging node with a copied configuration has the production secret, and with a copied database it has
+//! the same data too. But a process's current heartbeat is only in its own database. So a fresh row *proves*
+//! that a peer shares this database. If a peer announces a renewal and a later read does not show it, the
+//! peer uses another database and is *refused*.
 //!
-//! Until either happens, as during an outage of the database, the peer shares counters and leases. Its
-//! entities and revocations are held back, unless it is one of the [`KnownNodes`].
+//! For example, a new peer is refused after 1 missing renewal. A peer that was proven is refused after 3 in a
+//! row, because a database failover can lose one.
+//!
+//! While a peer is neither proven nor refused, as during a database outage, it shares counters and leases.
+//! Its entities and revocations are held back, unless it is one of the [`KnownNodes`].
 
 mod seeds;
 
@@ -21,20 +24,21 @@ use crate::heartbeat::{HeartbeatRow, KnownNodes};
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
 
-/// A proof takes one read of the database. After this time on a link, none is expected soon.
+/// How long a new link waits for the peer's heartbeat to appear, which normally takes one database read.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A restore or failover can lose a renewal, so a peer that was proven is refused only after so many.
+/// The number of missing renewals in a row after which a proven peer is refused. A restore or failover can
+/// lose one.
 const MAX_MISSING_RENEWALS: u8 = 3;
 
-/// Most frames that are held back per link. After more, the link begins anew once its peer is trusted.
+/// The most frames that are held back per link. If more arrive, the link restarts once its peer is trusted.
 const MAX_HELD_FRAMES: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Trust {
     peers: BTreeMap<Origin, PeerTrust>,
     known: KnownNodes,
-    /// The addresses from the configuration and discovery, and the number of nodes that they stand for.
+    /// The seed addresses from the configuration and from discovery.
     listed_seeds: Vec<SocketAddr>,
     listed_nodes: u64,
     has_listed_peers: bool,
@@ -47,7 +51,7 @@ struct PeerTrust {
     missing_renewals: u8,
     /// True if the peer has announced a renewal since the last read was requested.
     has_renewed: bool,
-    /// True if it did so before that request, so that the response must show the renewal.
+    /// True if the peer announced a renewal before the pending read was requested, so the read must show it.
     is_expected: bool,
     held: Vec<Frame>,
     has_dropped_frames: bool,
@@ -67,7 +71,7 @@ impl Trust {
         self.peers.entry(origin).or_default().is_proven = true;
     }
 
-    /// Must be called when the heartbeats are requested.
+    /// Notes which peers' renewals the next read must show. Call this when the heartbeats are requested.
     pub(super) fn begin_read(&mut self) {
         for peer in self.peers.values_mut() {
             peer.is_expected = std::mem::take(&mut peer.has_renewed);
@@ -76,7 +80,7 @@ impl Trust {
 }
 
 impl Core {
-    /// Returns false if the link's peer is refused. It learns why, and closes the link.
+    /// Returns false if the link's peer uses another database. The peer is notified, and closes the link.
     pub(super) fn admit_link(&mut self, link: u64, origin: Origin, now: Now) -> bool {
         if self.local.membership.is_excluded(origin) {
             self.local.effects.push(Effect::Frame {
@@ -102,7 +106,7 @@ impl Core {
         }
     }
 
-    /// Proves or refuses peers by the authentic rows of a read.
+    /// Marks each peer as proven or refused, according to the authenticated heartbeat `rows` of one read.
     pub(super) fn judge_peers(&mut self, rows: &[HeartbeatRow], now: Now) {
         let by_node: BTreeMap<NodeKey, &HeartbeatRow> =
             rows.iter().map(|row| (row.origin.node, row)).collect();
@@ -116,7 +120,7 @@ impl Core {
             if is_shown {
                 (peer.is_proven, peer.missing_renewals) = (true, 0);
                 self.local.members_changed |= self.local.membership.include(*origin);
-            // Before the first load, the response may be that of an earlier request.
+            // Before the first load, the rows may be the reply to an earlier read, so they refute nothing.
             } else if is_expected && self.ready.has_loaded() {
                 peer.missing_renewals = peer.missing_renewals.saturating_add(1);
                 refused.extend(
@@ -126,11 +130,7 @@ impl Core {
             }
         }
         for origin in refused {
-            if self
-                .local
-                .link(origin.node)
-                .is_some_and(|link| link.origin() == origin)
-            {
+            if self.local.link_to(origin).is_some() {
                 self.local.send(origin.node, Frame::OtherDatabase);
             }
             self.refuse(origin, now);
@@ -141,11 +141,7 @@ impl Core {
     /// Stops treating a process as a member, until the database shows its heartbeat.
     pub(super) fn refuse(&mut self, origin: Origin, now: Now) {
         self.trust.peers.insert(origin, PeerTrust::default());
-        if let Some(link) = self
-            .local
-            .link(origin.node)
-            .filter(|link| link.origin() == origin)
-        {
+        if let Some(link) = self.local.link_to(origin) {
             let (id, node) = (link.id(), &link.hello().name);
             tracing::error!(
                 node,
@@ -157,7 +153,7 @@ impl Core {
         self.local.members_changed = true;
     }
 
-    /// Returns the frame unless it has to wait until its sender is trusted.
+    /// Returns the frame if it may be handled now. Otherwise holds it back until its sender is trusted.
     pub(super) fn screen(&mut self, node: NodeKey, frame: Frame, now: Now) -> Option<Frame> {
         let link = self.local.link(node)?;
         let origin = link.origin();
@@ -167,7 +163,7 @@ impl Core {
         }
         let awaits_proof =
             !peer.is_proven && self.store_sync.is_ok() && link.up_for(now.mono) < PROOF_TIMEOUT;
-        // A node that has never seen its database has nothing to protect, and needs everything.
+        // A node that has never read its database has no data to protect, and needs its peers' data to start.
         let is_known = self.trust.known.contains_key(&node)
             || self.trust.known.is_empty() && !self.heartbeats.were_read();
         let is_trusted = peer.is_proven || is_known && !awaits_proof;
@@ -178,12 +174,12 @@ impl Core {
             | Frame::Outcome(_)
             | Frame::Folded(_) => !is_trusted,
             Frame::Cells(batch) if batch.origin == TOTALS => !is_trusted,
-            // Otherwise the history of a staging node would reach the counters before its refusal.
+            // Hold back relayed cells, or a staging node's past usage would count before the node is refused.
             Frame::Cells(batch) if batch.origin != origin => awaits_proof,
             Frame::CaughtUp => awaits_proof,
             _ => return Some(frame),
         };
-        // Totals must not overtake their set.
+        // Keep the order behind held frames, so that totals cannot overtake their set of folded processes.
         if !must_wait && (peer.held.is_empty() || !is_trusted) {
             return Some(frame);
         }
@@ -195,15 +191,11 @@ impl Core {
         None
     }
 
-    /// Handles the frames that need not wait any longer, and forgets processes that are gone.
+    /// Handles the held frames whose sender is trusted by now, and removes the state of processes that are
+    /// gone.
     pub(super) fn release_held_frames(&mut self, now: Now) {
         let local = &self.local;
-        let link_to = |origin: &Origin| {
-            local
-                .link(origin.node)
-                .filter(|link| link.origin() == *origin)
-                .map(|link| link.id())
-        };
+        let link_to = |origin: &Origin| local.link_to(*origin).map(|link| link.id());
         self.trust.peers.retain(|origin, _| {
             link_to(origin).is_some() || local.membership.has_heard_of(*origin)
         });
@@ -227,8 +219,7 @@ impl Core {
                 .get(&origin)
                 .is_some_and(|it| it.has_dropped_frames && it.held.is_empty())
             {
-                self.local.effects.push(Effect::CloseLink { link });
-                self.on_link_down(link, origin.node, now);
+                self.close_link(link, origin.node, now);
             }
         }
     }

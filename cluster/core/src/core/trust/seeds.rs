@@ -1,4 +1,4 @@
-//! The addresses to join through: the listed ones, and those in the database.
+//! Collects the seed addresses through which this node joins, from the configuration and from the database.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use crate::core::{Core, Effect};
 use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow, KnownNodes};
 
 impl Core {
-    /// Continues with the nodes that the previous process knew.
+    /// Restores the nodes that the previous process saved to disk, and uses their addresses as seeds.
     pub fn restore_known_nodes(&mut self, known: KnownNodes) {
         self.trust.known = known;
         self.update_seeds();
@@ -50,7 +50,7 @@ impl Core {
             self.ready.note_seeds();
         }
         config.seeds_expected = has_list || !stored.is_empty();
-        // Without a list and without the database, the last known nodes say what a majority is.
+        // Without a peer list or the database, the last known nodes determine the size of a majority.
         config.configured_nodes = if has_list || self.heartbeats.were_read() {
             self.trust.listed_nodes
         } else {

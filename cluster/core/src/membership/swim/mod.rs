@@ -139,6 +139,7 @@ impl Swim {
         self.paths.wrapped()
     }
 
+    #[cfg(test)]
     pub(super) fn health(&self) -> u32 {
         self.timers.health()
     }

@@ -86,6 +86,7 @@ impl Timers {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn health(&self) -> u32 {
         self.health
     }
