@@ -35,8 +35,6 @@ pub struct Provider {
     pub dialect: Dialect,
     /// The provider's credentials. Their secrets are kept by the upstream client, at the same indexes.
     pub credentials: Vec<CredentialRef>,
-    /// The number of extra attempts after the first one fails.
-    pub max_retries: u32,
     /// The provider's region; `None` if none is configured.
     pub region: Option<Arc<str>>,
     /// The provider's limits. Their entity is the provider's name.

@@ -175,7 +175,6 @@ impl World {
             name: name.into(),
             dialect: Dialect::OpenAi,
             credentials: Vec::new(),
-            max_retries: 2,
             region: None,
             scope: find(name),
         };

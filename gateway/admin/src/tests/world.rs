@@ -630,7 +630,6 @@ fn provider() -> Provider {
             weight: 1,
             models: AllowList::all(),
         }],
-        max_retries: 2,
         region: None,
         scope: None,
     }

@@ -313,9 +313,8 @@ pub struct Timeouts {
     /// A connection fails within this time if the server stops responding to TCP or to HTTP/2 pings.
     /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
     pub dead_connection: Option<DurationText>,
-    /// From sending the request to receiving the response headers; default: `60s` for streams, or
-    /// `600s` at your own server if no other provider can take over. See `first_byte_unary` for other
-    /// responses.
+    /// From sending the request to the model's first event of a stream; default: `60s`, or `600s` at
+    /// your own server if no other provider can take over. See `first_byte_unary` for other responses.
     pub first_byte: Option<DurationText>,
     /// Replaces `first_byte` for non-streamed responses, whose headers arrive only at the end. Default:
     /// `first_byte`, else `600s`, or `300s` if `total` is not set and another provider can take over.

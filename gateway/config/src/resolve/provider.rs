@@ -218,7 +218,6 @@ fn plan(
     let name: Arc<str> = provider.name.as_str().into();
     let dialect = dialect(provider);
     let retries = retry::retries(checks, &at.key("retries"), &provider.retries);
-    let max_retries = retries.max;
     let (mut credentials, mut secrets) = credentials(checks, names, at, provider);
     let endpoints = endpoints(checks, at, provider, node);
     for endpoint in &endpoints {
@@ -298,7 +297,6 @@ fn plan(
             name,
             dialect,
             credentials,
-            max_retries,
             region: provider.region.as_deref().map(Arc::from),
             scope: None,
         },

@@ -149,8 +149,8 @@ fn providers_and_models() {
     assert_eq!(snapshot.revision(), 7);
     let provider = &snapshot.providers()[0];
     assert_eq!(
-        (&*provider.name, provider.dialect, provider.max_retries),
-        ("openai", Dialect::OpenAi, 2)
+        (&*provider.name, provider.dialect),
+        ("openai", Dialect::OpenAi)
     );
     assert_eq!(provider.credentials[0].weight, 3);
     assert!(provider.credentials[0].models.allows("vendor/big"));

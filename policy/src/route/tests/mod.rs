@@ -23,7 +23,6 @@ fn parts() -> BaseConfig {
         name: name.into(),
         dialect,
         credentials: Vec::new(),
-        max_retries: 2,
         region: None,
         scope: None,
     };
@@ -247,7 +246,6 @@ fn credentials_are_drawn_by_weight_and_tried_once() {
             credential_of("c", 5, &["gpt"]),
             credential_of("spare", 0, &["mini"]),
         ],
-        max_retries: 2,
         region: None,
         scope: None,
     };
