@@ -30,7 +30,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// each change at once, so the poll only finds changes for which both notifications were lost.
 const CLUSTER_POLL_EVERY: Duration = Duration::from_secs(5);
 
-/// Loads the counts from the store once it becomes reachable, if it was unreachable at the start.
+/// Loads the usage counts of limits once the store becomes reachable, if it was unreachable at startup.
 #[derive(Debug)]
 pub(crate) struct StoreRecovery {
     /// The node, which reports when the store is reachable again.
@@ -48,20 +48,22 @@ pub(crate) struct WatchTargets {
     pub(crate) reloader: Arc<Reloader>,
     /// Applies the entities that other processes write to the store.
     pub(crate) entity_service: Arc<EntityService>,
-    /// Detects a frozen process, and must be notified when the entities are current again.
+    /// Detects that the process was paused and may have missed changes. Polls of the store go through it, so
+    /// that it knows when the node has caught up.
     pub(crate) freezes: Option<Arc<FreezeDetector>>,
     pub(crate) live: Arc<ArcSwap<LiveConfig>>,
-    /// Books the earlier spend of budgets that a reload adds.
+    /// When a reload adds a budget, this counts the spend from earlier in the budget's period.
     pub(crate) budgets: Arc<BudgetCounter>,
     /// The node's certificates, which are reloaded when their files change.
     pub(crate) tls: Vec<Arc<TlsIdentity>>,
-    /// The usage of the old process after a hot upgrade without a cluster; `None` once all is counted.
+    /// Without a cluster: the usage of the process that this one replaced in a hot upgrade. `None` once all
+    /// of it is counted.
     pub(crate) predecessor_usage: Option<PredecessorUsage>,
     /// Loads the stored counts if the node started without the store.
     pub(crate) recovery: StoreRecovery,
 }
 
-/// The thread `tyr-config`.
+/// The thread `tyr-config`, which applies changes of the files, the certificates and the stored entities.
 #[derive(Debug)]
 pub(crate) struct ConfigWatcher {
     thread: JoinHandle<()>,
@@ -95,7 +97,6 @@ impl ConfigWatcher {
         Ok(ConfigWatcher { thread })
     }
 
-    /// Waits for the thread's end.
     pub(crate) fn join(self) {
         if self.thread.join().is_err() {
             tracing::error!("the thread tyr-config panicked");
@@ -148,8 +149,8 @@ impl WatchTargets {
         self.recovery.poll();
     }
 
-    /// Books the earlier spend of new budgets on another thread, so that a slow store does not delay
-    /// further changes.
+    /// Counts the spend that new budgets have had earlier in their period. This runs on another thread, so
+    /// that a slow store does not delay further changes.
     fn count_budgets_since(&self, before: Arc<LiveConfig>) {
         let budgets = Arc::clone(&self.budgets);
         tokio::task::spawn_blocking(move || {
@@ -180,8 +181,8 @@ impl WatchTargets {
 
 impl StoreRecovery {
     fn poll(&self) {
-        // Read this before the counts, so that a node that waited for another node serves again only with
-        // that node's counts.
+        // Without a cluster, a node waits while another node uses its database. Read that state before the
+        // counts, so that this node serves again only after it has loaded the other node's counts.
         let is_in_use = self.node.status().is_database_in_use();
         let awaits_counts =
             self.readiness.is_degraded(Degraded::DatabaseInUse) && self.node.degraded();

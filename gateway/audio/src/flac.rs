@@ -11,7 +11,8 @@ pub(super) fn seconds(file: &[u8]) -> Option<u64> {
     if !file.starts_with(b"fLaC") {
         return None;
     }
-    // The first block has the largest block size, the sample rate (20 bits) and the samples (36 bits).
+    // The first metadata block states the maximum block size, the sample rate (20 bits) and the total number
+    // of samples (36 bits).
     let (largest, packed) = (number(file, 10, 2)?, number(file, 18, 8)?);
     let (rate, stated) = (packed >> 44, packed & ((1 << 36) - 1));
     let starts = SYNC_CODES.map(|code| memchr::memmem::find_iter(file, code));

@@ -13,7 +13,7 @@ mod webm;
 /// frames.
 const ELEMENTS_MAX: usize = 1 << 20;
 
-/// The rate of a file that does not state its length: speech in Opus or AAC.
+/// The byte rate that is assumed for a file of unknown duration. It is typical of speech in Opus or AAC.
 const BYTES_PER_SECOND: u64 = 4_000;
 
 /// The length of a file in seconds, at least 1.
@@ -22,7 +22,8 @@ pub fn seconds(file: &[u8]) -> u64 {
     stated_seconds(file).unwrap_or(guess).max(1)
 }
 
-/// The length that a file of audio or video states.
+/// Returns the duration of an audio or video file according to its headers or frames. `None` if the format is
+/// unknown, or reveals no duration.
 pub fn stated_seconds(file: &[u8]) -> Option<u64> {
     let known = wav(file)
         .or_else(|| flac::seconds(file))

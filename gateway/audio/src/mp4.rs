@@ -59,7 +59,7 @@ fn after_times(content: &[u8]) -> (usize, usize) {
     (width, 4 + 2 * width)
 }
 
-/// Reads the header of the movie or of the media in a track.
+/// Returns the duration in seconds that a movie header (`mvhd`) or media header (`mdhd`) states.
 fn stated_seconds(content: &[u8]) -> Option<u64> {
     let (width, at) = after_times(content);
     // All bits are set if the duration is unknown.
@@ -68,7 +68,8 @@ fn stated_seconds(content: &[u8]) -> Option<u64> {
 }
 
 impl Fragments {
-    /// Reads a box. `None` if it is too short.
+    /// Updates the totals from one box, which is an element of an MP4 file. Returns `None` if the box is too
+    /// short, or lists the samples of another track.
     fn read(&mut self, kind: &[u8], content: &[u8]) -> Option<()> {
         let field = |at| number(content, at, 4);
         let flags = field(0)?;

@@ -5,7 +5,8 @@ use super::{ELEMENTS_MAX, little_endian, number, whole_seconds};
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// The duration assumed for a packet when page positions jump. It is the default of Opus encoders.
+/// The duration assumed for each packet of a page whose sample position runs backwards or jumps too far
+/// ahead. It is the default of Opus encoders.
 const USUAL_PACKET_MICROS: u64 = 20_000;
 
 struct Page<'a> {

@@ -101,7 +101,8 @@ impl RequestChanges {
 }
 
 impl Guardrail {
-    /// Returns true unless the destination is an exempt provider.
+    /// Returns true if this guardrail checks requests to `provider`, that is, unless `except_providers` lists
+    /// it.
     pub fn applies_at(&self, provider: Option<&str>) -> bool {
         !self
             .except_providers
@@ -193,7 +194,7 @@ impl LiveConfig {
                 .any(|key| key.options.iter().any(|it| names_it(&it.content)))
     }
 
-    /// Returns the content settings above a key: the global ones, its customer's and its team's.
+    /// Returns the content settings that a key inherits: the global ones, its customer's and its team's.
     pub fn content_settings_of_owners(
         &self,
         key: &VirtualKey,

@@ -71,7 +71,8 @@ pub fn between(before: &Document, after: &Document) -> Vec<ConfigChange> {
     changes
 }
 
-/// Compares the masked and the written form of the old side with those of the new side.
+/// Appends the differences between an old and a new value to `changes`. `sides` has the old value first, and
+/// has each value twice: with its secrets masked, and as written.
 fn compare_sides(
     path: &str,
     fields: &[&str],

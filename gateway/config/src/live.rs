@@ -64,7 +64,8 @@ pub struct LiveConfig {
     pub admin: Arc<AdminAccess>,
     /// Webhooks that receive alerts.
     pub alerts: Arc<[AlertChannel]>,
-    /// The edge sites of the cluster. The `Arc` is replaced whenever the base is resolved again.
+    /// The edge sites of the cluster. The `Arc` is replaced whenever the configuration is rebuilt, unless
+    /// only virtual keys change.
     pub sites: Arc<cluster::hub::Sites>,
     /// Site tokens that a rotation has replaced, each valid until its expiry.
     pub former_site_tokens: Arc<cluster::hub::FormerTokens>,
@@ -76,24 +77,25 @@ pub struct LiveConfig {
     pub tool_redaction: Arc<ToolRedaction>,
     /// The configuration file as `GET /api/config` shows it, secrets masked.
     pub redacted: Arc<RedactedFile>,
-    /// The pool from which memory-intensive work reserves; see [`LiveConfig::memory_grant`].
+    /// The pool from which large tasks reserve memory before they allocate; see [`LiveConfig::memory_grant`].
     pub memory: Arc<MemoryPool>,
     /// The unresolved entities of the file and the store, as the admin API reads and writes them.
     pub entries: EntityIndex,
     /// Virtual keys that name entities unknown to this node, and why. In `policy`
     /// they are inactive.
     pub unresolved: RedBlackTreeMapSync<Arc<str>, Arc<str>>,
-    /// References of stored entities to things that this node does not have.
+    /// The names that stored entities refer to but this node does not have, such as a removed provider.
     pub dangling: DanglingReferences,
-    /// Why this node cannot use the base entities that another process has stored, such as a conflict
-    /// with its own file. `None` if all are in use.
+    /// Why this node cannot use the entities, other than virtual keys, that another process has stored. They
+    /// may conflict with its own file, for example. `None` if all are in use.
     pub entity_conflict: Option<Arc<str>>,
 }
 
 /// By provider and model: the number of tokens at which the server cuts a prompt, if that is known.
 pub type DiscoveredModels = BTreeMap<Arc<str>, BTreeMap<String, Option<u64>>>;
 
-/// A model, its provider, and what it accepts there.
+/// Everything needed to send a request to one model: its provider's connections, its capabilities, and the
+/// configured changes to parameters and headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Destination<'a> {
     pub model: &'a Model,
@@ -103,7 +105,7 @@ pub struct Destination<'a> {
 }
 
 impl LiveConfig {
-    /// Returns an empty memory grant. Work that needs much memory must grow it before it allocates.
+    /// Returns an empty reservation of memory. Work that needs much memory must grow it before it allocates.
     pub fn memory_grant(&self, usage: MemoryUse) -> MemoryGrant {
         self.memory.grant(usage, self.bounds.max_memory)
     }
@@ -350,13 +352,13 @@ pub struct AdminToken {
     pub name: Arc<str>,
     /// The name of the token's role.
     pub role: Arc<str>,
-    /// What the bearer may do: what the role allows, within the token's ceiling.
+    /// What the bearer may do: the role's permissions, capped by the token's `ceiling` list.
     pub rights: Permissions,
     /// The permissions of a role that is limited to teams or customers. `rights` is then empty.
     pub scoped: Option<ScopedPermissions>,
     /// SHA-256 of the token; the token itself is not kept.
     pub hash: KeyHash,
-    /// The `owner` from the file. For a stored token, the owner is in its record of holders.
+    /// The `owner` from the file. For a stored token, [`LiveConfig::token_holders`] finds the owner.
     pub owner: Option<String>,
     /// The token is refused from this time on. `None` if it never expires.
     pub expires_at: Option<Timestamp>,

@@ -23,10 +23,10 @@ use crate::validate::validate;
 /// Largest file that is read, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
-/// A configuration as written: typed, and with the place of every field.
+/// A parsed configuration as the operator wrote it, with the file and line of every field.
 #[derive(Clone)]
 pub struct Document {
-    /// The typed content.
+    /// The content, deserialized into Rust types. `tree` has the same content with its locations.
     pub file: ConfigFile,
     pub tree: ConfigNode,
     /// The problems about unknown fields. Those fields are removed from `file` and `tree`, so that the
@@ -148,7 +148,7 @@ pub fn load_parts(paths: &[PathBuf]) -> Result<ConfigFile, Vec<Problem>> {
     Ok(load_partial(paths)?.file)
 }
 
-/// Like [`load_parts`], with the place of every field.
+/// Like [`load_parts`], but returns the whole document, which knows the file and line of every field.
 pub fn load_partial(paths: &[PathBuf]) -> Result<Document, Vec<Problem>> {
     let mut texts = vec![(PathBuf::new(), "version: 1\n".to_owned())];
     let mut unread = Vec::new();

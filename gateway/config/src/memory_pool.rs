@@ -12,15 +12,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const MIB: u64 = 1 << 20;
 
-/// Tracks a node's measured memory and its open grants. All revisions of the configuration share one
-/// pool.
+/// Tracks the memory that a node uses, and the memory that running work has reserved with a `MemoryGrant`.
+/// All revisions of the configuration share one pool.
 #[derive(Debug, Default)]
 pub struct MemoryPool {
     measured: AtomicU64,
     granted: AtomicU64,
 }
 
-/// The purpose of a grant, which decides how much memory must stay free.
+/// What memory is reserved for. This decides how much of the node's memory must stay free.
 #[derive(Clone, Copy, Debug)]
 pub enum MemoryUse {
     /// A response that Tyr buffers completely.
@@ -63,7 +63,7 @@ impl MemoryPool {
         self.measured.load(Relaxed)
     }
 
-    /// Returns an empty grant for a node that may use `max_memory` bytes in total.
+    /// Returns an empty reservation of memory on a node that may use `max_memory` bytes in total.
     pub fn grant(self: &Arc<Self>, usage: MemoryUse, max_memory: u64) -> MemoryGrant {
         let (kept_free, exempt) = match usage {
             MemoryUse::Response => (max_memory / 16, MIB),

@@ -158,7 +158,6 @@ impl AdminOperation {
 }
 
 impl Permissions {
-    /// The empty set of permissions.
     pub const NONE: Permissions = Permissions([0; _]);
     /// Every permission, as the role `admin` has.
     pub const ALL: Permissions = Permissions([(1 << AdminOperation::ALL.len()) - 1; _]);
@@ -189,8 +188,8 @@ impl Permissions {
         Self::parse_all(all).unwrap_or_default()
     }
 
-    /// Returns the permissions that `leads` have in their team. These exclude the content log, which
-    /// needs a role.
+    /// Returns the permissions that a team's `leads` have in that team. Reading stored prompts and responses
+    /// is excluded, and needs a role.
     pub fn of_leads() -> Self {
         Self::scopable().difference(Self::one(AdminResource::Content, AdminOperation::Read))
     }

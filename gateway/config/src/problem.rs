@@ -37,7 +37,7 @@ pub enum Cause {
     InvalidValue,
     /// The mapping at the path lacks this required field.
     MissingField(String),
-    /// The field has a name that does not exist. Any of these entities could define it.
+    /// The field refers to a name that does not exist. Creating any of these entities would define it.
     UnknownName(Vec<EntityRef>),
     /// The field has the same name or secret as this other entity.
     Conflict(EntityRef),
@@ -89,7 +89,7 @@ impl Finding {
         Cause::MissingField(name.to_owned()).with_message(format!("`{name}` is missing"))
     }
 
-    /// A reference to the entity of this kind and name, which does not exist.
+    /// Returns the finding that a field refers to an entity of this kind and name, which does not exist.
     pub(crate) fn unknown_name(kind: EntityKind, name: &str, message: String) -> Self {
         Cause::UnknownName(vec![EntityRef::new(kind, name)]).with_message(message)
     }
@@ -106,12 +106,11 @@ impl<T: Into<String>> From<T> for Finding {
     }
 }
 
-/// Marks the location of an entity of the API, where other problems have a
-/// file.
+/// The prefix of `Problem::file` for an entity that was created through the admin API, and so has no file.
 const API: &str = "api: ";
 
-/// The location of an entity of the API, from the path of its kind and its
-/// name.
+/// Returns the location of a stored entity, such as `api: teams/search`. `path` is its kind's segment in
+/// admin API paths.
 pub fn api_place(path: &str, name: &str) -> PathBuf {
     PathBuf::from(format!("{API}{path}/{name}"))
 }
@@ -129,12 +128,13 @@ impl Problem {
         }
     }
 
-    /// Returns true if a change by the API may solve the problem.
+    /// Returns true if changing a stored entity through the admin API may solve the problem.
     pub fn involves_entity(&self) -> bool {
         self.entity().is_some() || self.cause == Cause::ConflictWithStore
     }
 
-    /// `teams/search`, for a problem with an entity of the API.
+    /// Returns the stored entity that has the problem, such as `teams/search`. `None` for a problem in a
+    /// file.
     pub fn entity(&self) -> Option<&str> {
         let file = self.file.to_str().filter(|_| self.line == 0)?;
         file.strip_prefix(API)

@@ -12,7 +12,8 @@ use crate::Document;
 use crate::encryption::MASK;
 use crate::index::EntityKind;
 
-/// A document with all defaults, secrets as `***` and references as written.
+/// A configuration file as it may be shown: defaults are filled in, and secrets are replaced by `***`.
+/// `env.NAME` and `file.PATH` references stay as written.
 #[derive(Debug, Default)]
 pub struct RedactedFile {
     /// Everything except the virtual keys.
@@ -27,8 +28,8 @@ impl RedactedFile {
         Self::new(redacted_base(&document.file.without_keys()), keys)
     }
 
-    /// Joins a base and virtual keys that are already masked. `base` must have an empty `virtual_keys`
-    /// list.
+    /// Joins the virtual keys and `base`, the rest of the file. Both must be masked already, and `base` must
+    /// have an empty `virtual_keys` list.
     pub fn new(base: Value, keys: impl IntoIterator<Item = Value>) -> Self {
         let keys = keys
             .into_iter()

@@ -22,7 +22,7 @@ pub fn is_reference(text: &str) -> bool {
     text.starts_with("env.") || text.starts_with("file.")
 }
 
-/// Where references are read from.
+/// The environment variables and files from which `env.NAME` and `file.PATH` references get their values.
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// The environment variables. `None` reads the variables of this process.
@@ -160,7 +160,7 @@ pub fn host_name() -> Option<String> {
     (plain && !name.is_empty()).then(|| name.to_owned())
 }
 
-/// How references are handled.
+/// Whether `env.NAME` and `file.PATH` references are replaced by their values, or only checked for syntax.
 #[derive(Clone, Copy, Debug)]
 pub enum References<'a> {
     /// Read references from this environment. A missing variable or file is reported as a problem.
@@ -174,7 +174,7 @@ pub enum References<'a> {
 pub enum ResolvedText {
     /// The literal text, or the value that the reference points to.
     Text(String),
-    /// A reference that was not read.
+    /// An `env.` or `file.` reference whose value is unknown, because `References::Skip` is in effect.
     Unread,
 }
 
@@ -240,8 +240,7 @@ impl References<'_> {
         })
     }
 
-    /// Checks that a file named in the configuration can be read. Always
-    /// succeeds with `Skip`.
+    /// Checks that a file named in the configuration can be read. Always succeeds with `References::Skip`.
     pub(crate) fn opens(&self, path: &Path) -> Result<(), String> {
         let References::Resolve(environment) = self else {
             return Ok(());

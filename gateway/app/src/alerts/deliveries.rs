@@ -42,7 +42,7 @@ pub(super) struct Delivery {
     /// The condition that was sent as firing; `None` once its end was sent.
     announced: Option<Condition>,
     sent_at: u64,
-    /// The number of messages so far.
+    /// How many messages the webhook has accepted about this incident. Many of them indicate flapping.
     messages: u32,
     expires_at: u64,
 }
@@ -61,7 +61,7 @@ impl DeliveryLog {
         }
     }
 
-    /// Extends the deliveries of firing incidents, and removes expired deliveries.
+    /// Postpones the expiry of the deliveries of firing incidents, and removes expired deliveries.
     pub(super) fn expire(
         &mut self,
         channels: &[AlertChannel],
@@ -99,8 +99,8 @@ impl DeliveryLog {
         let announced = previous.filter(|delivery| delivery.announced.is_some());
         let (status, prefix) = match (incident.state, announced) {
             (IncidentState::Firing, None) if super::webhook::receives(channel, condition) => {
-                // Do not fire again without a newer failure. This node may learn that the end was sent
-                // before it sees the incident end.
+                // Do not fire again without a newer failure. This node may learn that a peer has sent the
+                // "resolved" message before it sees the incident end itself.
                 if previous.is_some_and(|delivery| incident.last_failure.0 <= delivery.sent_at) {
                     return None;
                 }
@@ -156,7 +156,7 @@ impl DeliveryLog {
         let previous = self.0.get(&key);
         let delivery = Delivery {
             announced: (message.status == AlertStatus::Firing).then(|| Condition {
-                // Truncate the nodes, because a delivery must fit into one cluster notice.
+                // Shorten the list of nodes, because a delivery must fit into one notice to the peers.
                 nodes: message
                     .condition
                     .nodes

@@ -24,13 +24,13 @@ use tokio::time::MissedTickBehavior;
 use super::state_file;
 use super::webhook::{self, AlertStatus, Message};
 
-/// The task's name in a cluster.
+/// The name under which the cluster schedules this task on its leader.
 pub(crate) const TASK: &str = "alerts";
 
 /// How often the leader of a cluster checks for new alerts.
 const CLUSTER_EVERY: Duration = Duration::from_secs(15);
-/// How often a node without a cluster checks for new alerts. It can check more often, because it stores no
-/// outcome.
+/// How often a node without a cluster checks for new alerts. It can check more often than a leader, which
+/// reports the list of sent alerts to the cluster after every run.
 const NODE_EVERY: Duration = Duration::from_secs(2);
 
 /// A condition that returns within this time causes no new alert.
@@ -189,7 +189,7 @@ impl SentAlerts {
         }
     }
 
-    /// The first key that begins with `start`.
+    /// Returns the first key of a sent alert that begins with `start`.
     fn starting(&self, start: &str) -> Option<String> {
         let (key, _) = self.0.range(start.to_owned()..).next()?;
         key.starts_with(start).then(|| key.clone())

@@ -29,10 +29,10 @@ const FILE: &str = "incidents.json";
 /// A node that has just joined waits this long for its peers' delivery logs before it sends alerts.
 const JOIN_DELAY: Duration = Duration::from_secs(10);
 
-/// The pause after a round of messages, which also paces retries.
+/// The pause after sending a batch of messages. It also sets how soon a failed message is retried.
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
 
-/// Maximum number of messages per webhook and round.
+/// Maximum number of messages that one webhook is sent between two pauses of `ROUND_PAUSE`.
 const MAX_MESSAGES: usize = 20;
 
 /// How often the delivery log is saved while no message is sent.

@@ -21,14 +21,14 @@ use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-/// Maximum time for one message.
+/// How long a webhook may take to accept one message.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The wait after a 429 without `Retry-After`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
-/// One message for one webhook.
+/// An alert that tells one webhook that a condition is firing or resolved.
 pub(super) struct Message<'a> {
     pub(super) channel: &'a AlertChannel,
     pub(super) condition: &'a Condition,

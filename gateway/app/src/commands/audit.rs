@@ -9,7 +9,7 @@ use gateway_admin::{AuditedChange, display};
 use super::node::{NodeArgs, table};
 use super::{CommandError, OpenedStore, open_existing};
 
-/// A row names at most this many of the entities of an apply.
+/// Maximum number of entity names that are printed in the table row of one `tyr apply`.
 const ENTITIES_NAMED: usize = 3;
 
 #[derive(Debug, clap::Args)]

@@ -139,7 +139,8 @@ pub(crate) fn login(arguments: &LoginArguments) -> Result<String, CommandError> 
     ))
 }
 
-/// Reads the browser's request and responds to it. Returns the code if it is for this login.
+/// Reads the browser's request and responds to it. Returns the sign-in code in its query, if the query also
+/// has this login's `state`.
 fn code_of(mut stream: &TcpStream, state: &str) -> Option<String> {
     stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     let mut line = String::new();

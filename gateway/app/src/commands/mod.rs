@@ -174,7 +174,7 @@ pub(crate) fn completions(shell: clap_complete::Shell, mut cli: clap::Command) -
 pub(crate) enum CommandError {
     #[error("the configuration is invalid:\n{}", lines(.0))]
     Configuration(Vec<Problem>),
-    /// The files of a source are invalid, or the caller may not apply them.
+    /// The input files of a command such as `tyr apply` are invalid, or the caller may not apply them.
     #[error("nothing was changed:\n{}", .0.join("\n"))]
     RefusedFiles(Vec<String>),
     /// The settings of the store or of the command are wrong.

@@ -54,7 +54,7 @@ pub(crate) struct NodeClient<'a> {
 }
 
 impl NodeClient<'_> {
-    /// Formats a response as JSON with `--json`, and otherwise with `for_people`.
+    /// Formats a response as JSON if `--json` is set. Otherwise `for_people` turns it into readable text.
     pub(super) fn format<T: DeserializeOwned>(
         &self,
         response: Value,

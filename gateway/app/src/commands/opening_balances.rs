@@ -27,7 +27,8 @@ pub(super) fn write_file(path: &Path, balances: &[OpeningBalance]) -> Result<(),
     write().map_err(|error| CommandError::not_written(path, error))
 }
 
-/// Sets one opening balance. Without an amount, the node uses the recorded spend.
+/// Sets the opening balance of one budget: spend that its counter has missed, such as spend at a previous
+/// gateway. Without an amount, the node uses the recorded spend.
 pub(super) fn book(
     client: &AdminClient<'_>,
     limit: &str,
@@ -37,7 +38,7 @@ pub(super) fn book(
     client.send(Method::POST, "/api/limits/opening-balance", Some(&body))
 }
 
-/// Books the rows of a file. A refused row does not stop the others.
+/// Sets the opening balance in each row of a CSV file. A refused row does not stop the others.
 pub(super) fn book_file(path: &Path, node: &NodeClient<'_>) -> Result<String, CommandError> {
     let rows = read_file(path).map_err(|error| {
         CommandError::RefusedFiles(vec![format!("{}: {error}", path.display())])

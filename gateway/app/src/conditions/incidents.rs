@@ -23,8 +23,8 @@ pub(super) const PENDING_FOR: Duration = Duration::from_secs(10);
 /// An observation that its node has not repeated for this long is dropped.
 const OBSERVATION_TTL: Duration = Duration::from_secs(20);
 
-/// A node whose latest failure is older than this may have no requests with which to notice a recovery. Its
-/// observation then yields to a recovery on another node.
+/// A node whose latest failure is older than this may have no requests with which to notice a recovery. A
+/// recovery that another node has seen then overrides this node's report of the failure.
 const IDLE_AFTER: Duration = Duration::from_secs(120);
 
 /// How long an incident is kept without observations, so that an unavailable webhook can still receive its
@@ -141,7 +141,8 @@ impl IncidentTable {
 
     /// Updates the state of each incident, and returns them all.
     pub(super) fn evaluate(&mut self, now: Timestamp) -> Vec<Incident> {
-        // Each node bounds its observations, so only past incidents can fill the table.
+        // Each node reports a limited number of current failures, so only past incidents can fill the table.
+        // Drop those sooner if it is full.
         let retention = if self.0.len() > MAX_INCIDENTS {
             OBSERVATION_TTL
         } else {

@@ -24,7 +24,8 @@ use super::incidents::{Ending, Observation, PENDING_FOR};
 /// How long a provider must keep throttling before an alert. Short periods of throttling are normal.
 const THROTTLED_FOR: Duration = Duration::from_secs(20);
 
-/// A failure cannot repeat during a long `retry-after`, so a cooldown of this length counts as lasting.
+/// A cooldown, during which Tyr sends no requests, raises an incident once it has lasted this long. During a
+/// long `retry-after`, no further failure could confirm the outage.
 const LONG_COOLDOWN: Duration = Duration::from_secs(45);
 
 /// How long a provider must work before it no longer counts as down.
@@ -288,8 +289,8 @@ impl<'a> ProviderView<'a> {
         }
     }
 
-    /// Returns when a part of the provider last succeeded. Returns `None` for a model, whose successes only
-    /// its circuit breaker knows.
+    /// Returns when a request last succeeded at this endpoint or credential, or at any endpoint if `part` is
+    /// `None`. Returns `None` for a model, whose successes only its circuit breaker knows.
     fn last_success(&self, part: Option<&ProviderPart>) -> Option<u64> {
         let mut by_endpoint = self
             .upstream

@@ -10,7 +10,7 @@ use cluster_store::site_overview::{Installation, SiteOverview, SiteProblem};
 use gateway_admin::conditions::Condition;
 use gateway_config::file::AlertKind;
 
-/// An installation that still uses a former token is reported this long before the token expires.
+/// A site that still uses a token from before a rotation is reported this long before that token expires.
 const TOKEN_NOTICE: Duration = Duration::from_secs(86_400);
 
 pub(super) fn at_hub(site: &SiteOverview) -> Vec<Condition> {
@@ -40,7 +40,8 @@ fn condition(
     // A number that distinguishes one occurrence of a problem from the next. Problems without one are not
     // sent to webhooks.
     let occurrence = match problem {
-        // Use the applied revision, because the rejected revision changes with every edit at the hub.
+        // Identify the problem by the revision that the site has applied, because the revision that it
+        // rejects changes with every edit at the hub.
         SiteProblem::BundleRejected(_) => installation
             .health
             .as_ref()

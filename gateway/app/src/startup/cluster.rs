@@ -19,7 +19,8 @@ use gateway_entities::ClusterNotifier;
 use parking_lot::Mutex;
 use policy::{CounterId, Limit, LimitSource, Timestamp};
 
-/// Builds the cluster settings of the node.
+/// Converts the resolved `cluster` section into the configuration that the node joins with. Fails if it must
+/// advertise the address of the default route, and the machine has none.
 pub(super) fn cluster_config(
     settings: &ClusterSettings,
     node_id: &str,
@@ -119,7 +120,8 @@ pub(super) struct ClusterHandleNotifier {
     secrets: SecretsInUse,
 }
 
-/// The secrets that the cluster accepted last. Locked during a change.
+/// The values of `cluster.secret` and `cluster.additional_secrets` that this node last put into use. The lock
+/// is held while they change.
 #[derive(Debug)]
 struct SecretsInUse(Mutex<Vec<SecretText>>);
 

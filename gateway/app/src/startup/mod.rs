@@ -97,7 +97,7 @@ struct NodeComponents {
     startup: StartupConfig,
     node: Arc<Node>,
     node_id: Arc<str>,
-    /// The handle of the cluster; `None` for a single node.
+    /// `None` if the node runs without a cluster.
     cluster: Option<ClusterHandle>,
     counters: Arc<CounterTable>,
     prices: PriceSync,
@@ -292,7 +292,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
     port_failure.map_or(Ok(()), Err).context("server.listen")
 }
 
-/// Assembles the shutdown of the process.
+/// Collects the handles that a graceful shutdown needs. It does not start the shutdown.
 fn drain(
     parts: &NodeComponents,
     data: DataPort,
@@ -318,7 +318,7 @@ fn drain(
     }
 }
 
-/// The first configuration, and the state that it was loaded with.
+/// The configuration at startup, with the clock, metrics and counters that were created to load it.
 struct LoadedConfig {
     started: InitialConfig,
     time: Arc<NodeClock>,
@@ -558,7 +558,7 @@ fn start_cluster_listener(
     Ok(Some(ClusterEventListener::start(parts, stopped)?))
 }
 
-/// Updates metrics and readiness for each configuration, before it takes effect.
+/// Returns the handler that updates metrics and readiness before each new configuration takes effect.
 fn on_reload(
     metrics: Arc<Metrics>,
     readiness: Arc<Readiness>,

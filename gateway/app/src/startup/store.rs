@@ -6,8 +6,8 @@ use cluster_store::{ConfigSource, PostgresConfig, TlsMode};
 use gateway_config::file::StoreTlsMode;
 use gateway_config::{Environment, PostgresSettings, StoreSettings};
 
-/// Builds the settings of the store. References to the URL, password and CA are read again for each
-/// connection.
+/// Builds the settings of the store. If the Postgres URL, password or CA is given as `env.NAME` or
+/// `file.PATH`, it is read again for each connection.
 pub(crate) fn store_config(
     settings: &StoreSettings,
     environment: &Environment,

@@ -16,10 +16,11 @@ use gateway_telemetry::process::anonymous_bytes;
 use outbound::ProxyRules;
 use tokio::time::MissedTickBehavior;
 
-/// How often this node sends new cooldowns to its peers.
+/// How often this node tells its peers about new cooldowns, which pause requests to a provider after
+/// failures.
 const SHARE_EVERY: Duration = Duration::from_millis(50);
 
-/// Interval at which weights are updated and due health checks begin.
+/// How often the load-balancing weights of providers are updated, and due health checks are started.
 const EVALUATE_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a starting node waits for cloud credentials.

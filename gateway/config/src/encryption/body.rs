@@ -188,7 +188,8 @@ fn descend<'a>(
     }
 }
 
-/// Calls `change` for every secret of a kind, and stops at the first failure.
+/// Calls `change` for each secret in `body` that `list` names for entities of this `kind`. Stops at the first
+/// failure.
 fn try_for_each_secret(
     list: &[(&str, &[SecretPathStep])],
     kind: &str,

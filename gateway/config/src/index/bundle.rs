@@ -42,8 +42,9 @@ pub const HUB_KINDS: [RecordKind; 18] = [
     RecordKind::HubSettings,
 ];
 
-/// The settings in a bundle that are not entities. They are stored as a separate record, so that the
-/// entities keep a format that an older site can read after a rollback.
+/// The settings, other than entities, in the bundle of configuration that a hub sends to an edge site. They
+/// are stored as a separate record, so that the entities keep a format that an older site can read after a
+/// rollback.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct HubSettings {
@@ -123,7 +124,7 @@ impl BundleState {
         self.excluded.contains_key(&(kind, Arc::clone(name)))
     }
 
-    /// Returns the hub's price list if this is a provider of the hub.
+    /// Returns the hub's price list if the site has received this provider from the hub.
     pub(crate) fn price_list(&self, provider: &str) -> Option<&Arc<PriceList>> {
         self.prices
             .providers
@@ -159,7 +160,8 @@ impl EntityIndex {
             && self
                 .file_entity(EntityKind::Provider, &provider.name)
                 .is_none();
-        // A pattern would serve an excluded model without the price and the limits of its entry.
+        // A pattern in the provider's `models` could match a model whose own entry the site has left out as
+        // invalid. That model would be served without the price and the limits of its entry.
         let exposes_excluded_model = bundle
             .excluded
             .keys()

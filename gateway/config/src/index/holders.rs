@@ -36,7 +36,8 @@ pub struct Lockout {
 }
 
 impl LiveConfig {
-    /// Returns the holders of a token or key that the admin API created. The owner comes first.
+    /// Returns the accounts that may know the value of a token or key that the admin API created. The owner
+    /// comes first.
     pub fn holders(&self, kind: EntityKind, name: &str) -> Vec<String> {
         let record = self
             .entries
@@ -44,8 +45,8 @@ impl LiveConfig {
         record.unwrap_or_default()
     }
 
-    /// Returns the holders of an admin token. The owner comes first. The list is empty if it has no
-    /// owner.
+    /// Returns the accounts that may know an admin token's value. The owner comes first. The list is empty if
+    /// the token has no owner.
     pub fn token_holders(&self, token: &AdminToken) -> Vec<String> {
         match &token.owner {
             Some(owner) => vec![owner.clone()],

@@ -17,10 +17,11 @@ use serde::{Deserialize, Serialize};
 use super::{EntityIndex, RecordKind};
 use crate::live::LiveConfig;
 
-/// Events that the store does not have yet, by the name of the key.
+/// The additions and removals of virtual keys that the store does not have yet, by the name of the key.
 pub type UnsavedKeyEvents = BTreeMap<Arc<str>, Vec<KeyEvent>>;
 
-/// How many removed keys are remembered per name. Only a remembered key gets its generation back.
+/// How many removed keys are remembered per name. A key that is added again regains its stored objects and
+/// MCP connections only while it is remembered.
 const REMOVED_MAX: usize = 8;
 
 /// The first 8 bytes of a key's hash. The default stands for an unknown value.
@@ -38,7 +39,8 @@ pub enum KeyEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Generations {
-    /// The generation of every value that is not in `removed`.
+    /// The generation of any key of this name whose value is not in `removed`. A generation is a number that
+    /// tells apart the keys that have had the same name.
     current: u64,
     pub highest: u64,
     /// Removed keys with their generations, oldest first. Nodes with an older file still serve them.
@@ -54,7 +56,7 @@ pub struct Generations {
 pub struct KeyCounters {
     pub team: Option<Arc<str>>,
     pub customer: Option<Arc<str>>,
-    /// The ids of the key's limits, without their reset generation.
+    /// The ids of the key's limits, without the number that each reset of a limit increases.
     #[serde(default)]
     pub limits: BTreeSet<String>,
 }
@@ -103,7 +105,8 @@ impl Generations {
         self.of_removed(value).unwrap_or(self.current)
     }
 
-    /// Makes a key that reuses a removed key's value count as a new key, in the latest generation.
+    /// Forgets that a removed key had this value, so that a key with the same value counts as a new key and
+    /// does not inherit the removed key's stored objects.
     pub fn part_from_predecessor(&mut self, value: Fingerprint) {
         self.removed.retain(|(removed, _)| *removed != value);
         self.current = self.highest;

@@ -29,7 +29,8 @@ pub enum RebuildScope {
     Key,
     /// All virtual keys of the person who has the same name as the record.
     Person,
-    /// The virtual keys that have the record's limit, or the base if the limit is not a key's.
+    /// The virtual keys that have the limit which the record names. For a limit that is not a key's,
+    /// everything except the virtual keys.
     Limit,
     /// Nothing is resolved again. The record only marks the hash of a credential as revoked.
     Refusal,
@@ -256,7 +257,8 @@ impl EntityKind {
         self.descriptor().resource
     }
 
-    /// Returns true if a change of one entity resolves the whole base again.
+    /// Returns true if a change to an entity of this kind rebuilds the base, which is the whole configuration
+    /// except the virtual keys.
     pub fn is_base(self) -> bool {
         self.descriptor().storage.rebuilds == RebuildScope::Base
     }
@@ -368,7 +370,7 @@ impl EntityKind {
         (self.descriptor().form.with_defaults)(body)
     }
 
-    /// The schema of the kind's type.
+    /// Returns the JSON Schema of the bodies of this kind.
     pub(crate) fn schema(self, generator: SchemaGenerator) -> Schema {
         (self.descriptor().form.schema)(generator)
     }
@@ -383,7 +385,7 @@ impl fmt::Display for EntityKind {
 /// A kind of record in the store: an entity, or one that only Tyr itself reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordKind {
-    /// An entity that callers see.
+    /// An entity that the admin API lists, such as a team or a virtual key.
     Entity(EntityKind),
     /// How many times a limit has been reset. The record is named by the limit's id.
     LimitReset,
@@ -414,7 +416,7 @@ pub enum RecordKind {
     HubPromptDeployment,
     /// At a site: the prices and other settings of its hub.
     HubSettings,
-    /// At a site: the revision of the last bundle that it has accepted.
+    /// At an edge site: the revision of the last configuration bundle that it has accepted from its hub.
     BundleRevision,
     /// The guardrails of a virtual key that the lead of its team has chosen.
     LeadChoices,

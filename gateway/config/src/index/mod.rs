@@ -86,7 +86,7 @@ struct FileEntities {
 pub struct EntityIndex {
     file: Arc<FileEntities>,
     api: [Map; RecordKind::COUNT],
-    /// The names in the running base that entities may refer to.
+    /// The names of the providers, models, teams and so on that entities may currently refer to.
     names: Arc<EntityNames>,
     unsaved_key_events: Arc<UnsavedKeyEvents>,
     bundle: Arc<BundleState>,
@@ -123,7 +123,8 @@ impl EntityIndex {
         self.names = names;
     }
 
-    /// Returns the changes of a key of the file that the store does not have yet.
+    /// Returns the additions and removals of this virtual key in the configuration file that the store has
+    /// not recorded yet.
     pub(crate) fn unsaved_key_events(&self, name: &str) -> &[KeyEvent] {
         self.unsaved_key_events.get(name).map_or(&[], Vec::as_slice)
     }
@@ -140,7 +141,7 @@ impl EntityIndex {
         }
     }
 
-    /// Adds an entity of the API, or replaces the one with this name.
+    /// Adds a stored entity or record to the index, or replaces the one with this name.
     pub fn put(
         &mut self,
         class: impl Into<RecordKind>,
@@ -150,7 +151,7 @@ impl EntityIndex {
         self.api[class.into().index()].insert_mut(name.into(), Arc::new(stored));
     }
 
-    /// Removes an entity of the API.
+    /// Removes a stored entity or record from the index. The store itself is not changed.
     pub fn remove(&mut self, class: impl Into<RecordKind>, name: &str) {
         self.api[class.into().index()].remove_mut(name);
     }
@@ -170,7 +171,7 @@ impl EntityIndex {
         self.file.kinds[kind as usize].get(name)
     }
 
-    /// All entities of a kind that the API made, by name.
+    /// Returns the stored entities or records of a kind, ordered by name.
     pub fn all_stored(
         &self,
         class: impl Into<RecordKind>,
@@ -196,7 +197,7 @@ impl EntityIndex {
             .collect()
     }
 
-    /// Returns true if the API has any entity of this kind.
+    /// Returns true if the store has any entity or record of this kind.
     pub fn has_stored(&self, class: impl Into<RecordKind>) -> bool {
         !self.api[class.into().index()].is_empty()
     }

@@ -24,8 +24,8 @@ pub struct PersonRecord {
     /// The person's name at their latest sign-in, usually an e-mail address.
     pub name: String,
     pub groups: Vec<String>,
-    /// What `admin.oidc` assigned to the person at sign-in. Only nodes that lack their issuer read
-    /// this.
+    /// The team, customer and providers that `admin.oidc` gave the person at sign-in. A node reads this only
+    /// if its own `admin.oidc` lacks the person's issuer.
     pub by_issuer: Assignment,
 }
 
@@ -40,7 +40,7 @@ pub struct Assignment {
     pub providers: Option<Vec<String>>,
 }
 
-/// The person behind a key.
+/// The person who got a virtual key from `tyr login`, and what their groups entitle them to.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Member {
     pub person: String,

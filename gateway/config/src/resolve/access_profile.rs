@@ -140,7 +140,8 @@ pub(super) fn outdated_keys(before: &EntityNames, live: &LiveConfig) -> Vec<Arc<
         affects_people && key.person().is_some()
             || key.access_profile().is_some_and(|it| changed.contains(it))
     });
-    // Compare assignments first: building a key costs far more, and most changes to teams move nobody.
+    // Rebuild only the keys of people whose team, customer or providers have changed. Comparing those costs
+    // far less than building a key, and most changes to teams affect nobody.
     let people =
         (!affects_people && old != new).then(|| live.entries.all_stored(RecordKind::Person));
     let moved = people.into_iter().flatten().filter(|(name, _)| {

@@ -14,7 +14,8 @@ use crate::problem::FieldPath;
 /// Minimum length of the secret that signs alert messages.
 const LEAST_SECRET: usize = 16;
 
-/// Resolves the alert webhooks. A webhook is left out if its URL is invalid or an unread reference.
+/// Resolves the alert webhooks. A webhook is left out if its URL is invalid, or is an `env.` or `file.`
+/// reference that was not read.
 pub(super) fn alerts(
     checks: &mut Checks<'_>,
     names: &super::EntityNames,

@@ -28,7 +28,8 @@ use crate::prices::Pricing;
 use crate::problem::{FieldPath, Problem};
 use crate::users::{JwksCache, TokenVerifier, UserResolver, WorkloadIssuer, WorkloadResolver};
 
-/// The built base: the policy without virtual keys, and the clients and resolvers that belong to it.
+/// The configuration without its virtual keys, ready for use: the policy, and the clients and resolvers that
+/// belong to it.
 pub(super) struct BuiltBase {
     pub(super) parts: BaseConfig,
     pub(super) upstreams: Arc<[Arc<Upstream>]>,
@@ -104,7 +105,8 @@ pub(super) fn base(
     })
 }
 
-/// Builds the part of a base that needs no network. Also returns [`Pricing::delisted`].
+/// Builds the policy without its virtual keys, which needs no network. Also returns the models that the price
+/// list has dropped, for [`Pricing::delisted`].
 pub(super) fn policy_base(
     document: &Document,
     plan: BasePlan,
@@ -180,7 +182,8 @@ fn keep_token_ratios(
     }
 }
 
-/// Builds the user resolver. JWKS keys that were fetched from the same URL are kept.
+/// Builds the resolver that finds a request's end user. Token keys (JWKS) that were already fetched from the
+/// same URL are kept.
 fn user_resolver(
     plan: Option<&UsersPlan>,
     into: &ResolveContext<'_>,

@@ -36,7 +36,6 @@ const LEAST_FORGET: Duration = Duration::from_secs(10);
 pub struct ClusterSettings {
     /// The cluster's name. Nodes with another cluster name cannot join.
     pub name: String,
-    /// The node's region.
     pub region: String,
     /// The availability zone within the region.
     pub zone: Option<String>,
@@ -56,7 +55,8 @@ pub struct ClusterSettings {
     pub sync_interval: Duration,
     /// How much `eventual` limits allow during a network partition.
     pub partition: Partition,
-    /// How requests get the leases of strict limits.
+    /// The settings for leases, which are the portions of a strict limit that a node gets before it admits
+    /// requests.
     pub leases: LeaseConfig,
     /// An unreachable node is declared dead after this time.
     pub forget_after: Duration,
@@ -97,7 +97,7 @@ impl ClusterSettings {
     }
 }
 
-/// Resolves the section; `None` if the cluster is disabled.
+/// Resolves the `cluster` section. Returns `None` if the cluster is disabled.
 pub(super) fn cluster(
     checks: &mut Checks<'_>,
     document: &Document,
@@ -287,7 +287,8 @@ fn is_loopback_peer(peer: &str) -> bool {
     })
 }
 
-/// Parses an IP address; `None` if it was not read or is invalid.
+/// Parses an IP address. Returns `None` if it is invalid, or is an `env.` or `file.` reference that was not
+/// read.
 pub(super) fn ip(checks: &mut Checks<'_>, at: &FieldPath, text: &str) -> Option<IpAddr> {
     let text = checks.read(at, text)?;
     let ip = text.parse().ok();

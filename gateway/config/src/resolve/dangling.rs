@@ -20,14 +20,14 @@ use super::{Checks, EntityNames};
 use crate::index::EntityKind;
 use crate::problem::{FieldPath, Finding, Problem};
 
-/// One reference to something that does not exist.
+/// A dangling reference: a field that names something that does not exist, such as a removed provider.
 #[derive(Clone, Debug)]
 pub struct Dangling {
     name: String,
     problem: Problem,
 }
 
-/// Which dangling references are not errors.
+/// Decides which dangling references, that is, names of things that do not exist, are not errors.
 #[derive(Clone, Copy, Debug)]
 pub enum Tolerate<'a> {
     /// Tolerates only the listed references, which the running configuration already has. They must not
@@ -40,7 +40,7 @@ pub enum Tolerate<'a> {
     Any,
 }
 
-/// The dangling references of a running configuration.
+/// The fields of a running configuration that name things that do not exist.
 #[derive(Clone, Debug, Default)]
 pub struct DanglingReferences {
     base: Arc<[Dangling]>,
@@ -62,7 +62,7 @@ impl Tolerate<'_> {
 }
 
 impl DanglingReferences {
-    /// Returns true if every reference is resolved.
+    /// Returns true if no field names something that does not exist.
     pub fn is_empty(&self) -> bool {
         self.base.is_empty() && self.keys.is_empty()
     }
@@ -119,9 +119,9 @@ impl Checks<'_> {
         });
     }
 
-    /// Reports a setting that is certainly wrong or unsafe. An entity that is already stored with it
-    /// still loads and raises a condition, so the caller must resolve the setting to something
-    /// harmless.
+    /// Reports a setting that is certainly wrong or unsafe. An entity that is already stored with it still
+    /// loads, and the operator is told of the problem. The caller must therefore resolve the setting to
+    /// something harmless.
     pub(super) fn unsafe_setting(&mut self, path: &FieldPath, message: impl Into<String>) {
         let message = message.into();
         let found = Dangling {
@@ -189,7 +189,7 @@ impl Checks<'_> {
     }
 
     /// Reports that the field at `path` refers to `name`, which does not exist. Returns true if that is
-    /// tolerated: the caller must then plan the entity so that it gains no access.
+    /// tolerated. The caller must then resolve the entity so that the missing name grants it no access.
     pub(super) fn missing(&mut self, path: &FieldPath, name: &str, finding: Finding) -> bool {
         if self.is_site && self.is_of_api(path) {
             return true;

@@ -44,8 +44,7 @@ const FIELDS: [(&str, &[DiscoveryType]); 11] = [
     ("mdns_service", &[DiscoveryType::Mdns]),
 ];
 
-/// Resolves the section; `None` if discovery is disabled. `port` is this node's gossip
-/// port.
+/// Resolves `cluster.discovery`. Returns `None` if discovery is disabled. `port` is this node's gossip port.
 pub(super) fn discovery(
     checks: &mut Checks<'_>,
     at: &FieldPath,

@@ -107,7 +107,8 @@ impl Exposures {
         self.guardrails.is_empty()
     }
 
-    /// Returns a warning for each guardrail that cannot check the requests of a key.
+    /// Returns a warning for each guardrail that would send a key's prompts to a provider that the key may
+    /// not use. Such requests are refused.
     pub(super) fn of_key(&self, key: &KeyAccess<'_>) -> ExposureWarnings {
         let level = |kind, name: Option<&str>| self.levels.get_key_value(&(kind, name?.to_owned()));
         let team = level("team", key.team);
@@ -154,7 +155,8 @@ impl Exposures {
     }
 }
 
-/// The warnings about a running configuration, whose entities come from the file and from the API.
+/// Returns the warnings about guardrails that would send prompts to a provider that a key may not use. It
+/// covers the keys of both the file and the store.
 pub fn exposure_warnings(live: &LiveConfig) -> ExposureWarnings {
     let exposures = &live.entries.names().exposures;
     let mut all = ExposureWarnings::new();

@@ -48,7 +48,7 @@ pub(super) struct UsersPlan {
     pub(super) scope: ScopePlan,
 }
 
-/// The JSON Web Tokens of one issuer.
+/// The validated settings for verifying the JSON Web Tokens of one issuer.
 pub(super) struct TokenPlan {
     pub(super) header: HeaderName,
     pub(super) issuer: String,
@@ -63,7 +63,7 @@ pub(super) enum KeysPlan {
     Known(Arc<JwksCache>),
     /// The keys are fetched from this URL.
     At { uri: Uri, allow_private: bool },
-    /// The source is a reference that was not read, or is invalid.
+    /// `jwks` is invalid, or is an `env.` or `file.` reference that was not read.
     Unread,
 }
 

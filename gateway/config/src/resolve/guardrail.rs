@@ -17,8 +17,8 @@ use crate::problem::FieldPath;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Resolves one guardrail. Returns `None` if it is invalid, or depends on a reference that was not
-/// read.
+/// Resolves one guardrail. Returns `None` if it is invalid, or needs the value of an `env.` or `file.`
+/// reference that was not read.
 pub(super) fn guardrail(
     checks: &mut Checks<'_>,
     names: &EntityNames,
@@ -166,7 +166,8 @@ fn detector(
     let allow_at = at.key("allow");
     let at = at.key("patterns");
     for (index, (name, _)) in own.iter().enumerate() {
-        // The name appears in placeholders, which must be valid in JSON without escaping.
+        // The name appears in the placeholders that replace masked text, and those must be valid in JSON
+        // without escaping.
         if !(1..=40).contains(&name.len())
             || !name
                 .bytes()

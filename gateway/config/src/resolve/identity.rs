@@ -55,7 +55,8 @@ pub(super) fn issuers(
     plans
 }
 
-/// Validates the identities of the key whose fields are below `key`.
+/// Validates a virtual key's `identities`, which name the workload tokens that authenticate as that key.
+/// `key` is the key's path in the document.
 pub(super) fn identities(
     checks: &mut Checks<'_>,
     names: &EntityNames,

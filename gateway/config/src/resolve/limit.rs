@@ -14,8 +14,8 @@ use super::{Checks, EntityNames};
 use crate::file::{self, Budget, PeriodUnit, RateLimit, Window};
 use crate::problem::{FieldPath, Finding};
 
-/// The default queue of limits on tokens and money. These are often full only until a running request
-/// settles.
+/// The default wait queue of limits on tokens and money. Such a limit is often full only until a running
+/// request ends, and its reservation is replaced by its actual usage.
 pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
     max: 200,
     timeout: Duration::from_secs(5),

@@ -30,15 +30,16 @@ pub(super) fn lint(
     public_token(checks, startup, admin);
 }
 
-/// Warns of placeholders in a body that the admin API has received. `section` is the path that the
-/// entity would have in a file.
+/// Warns of texts that look like unfilled template variables in a body that the admin API has received.
+/// `section` is the path that the entity would have in a file.
 pub fn lint_entity(section: &[&str], body: &ConfigNode) -> Vec<Problem> {
     let list = section
         .iter()
         .fold(FieldPath::root(), |path, name| path.key(name));
     let mut warnings = Vec::new();
     body.for_each_text_below(&list.index(0), &mut |at, text| {
-        // The API accepts no references, so the advice for files does not apply to these fields.
+        // The admin API accepts no `env.` or `file.` references, so do not advise one for these fields, as
+        // the warning for a file would.
         let message = if takes_references(at) {
             let is_secret = at
                 .segments()

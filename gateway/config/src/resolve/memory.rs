@@ -12,7 +12,7 @@ const MIB: u64 = 1 << 20;
 /// The default of `max_memory`, in percent of the container's limit. The rest is left for the program's
 /// code, and for socket and file buffers.
 const CONTAINER_PERCENT: u64 = 90;
-/// The memory of one end user's counter on a cluster node, including its cells.
+/// The memory of one end user's counter on a cluster node, including the counts that it keeps for each node.
 const COUNTER_BYTES: u64 = 1_536;
 /// Version 1 of cgroups reports no limit as a number near 2^63.
 const NO_LIMIT_FROM: u64 = 1 << 60;
@@ -41,7 +41,8 @@ impl MemoryBudget {
         (self.total / divisor).clamp(MIB, most_mib * MIB)
     }
 
-    /// Returns `max_body` and `max_held_bodies`.
+    /// Returns `server.max_body` and `server.max_held_bodies` in bytes. A value that is not set is derived
+    /// from the other one, or from the memory budget.
     pub(super) fn bodies(self, server: &Server) -> (u64, u64) {
         // Bodies get only an eighth: parsing and masking make uncounted copies, and the allocator frees
         // late.

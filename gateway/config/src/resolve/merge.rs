@@ -16,7 +16,7 @@ use crate::index::{EntityIndex, EntityKind, RecordKind};
 use crate::problem::{Cause, FieldPath, Problem, api_place};
 use crate::tree::{ConfigField, ConfigNode, Value};
 
-/// Returns the document to resolve the base from.
+/// Returns `document` with the stored entities merged in, and without any virtual keys.
 ///
 /// # Errors
 /// Reports stored entities that this version cannot deserialize.
@@ -47,7 +47,8 @@ pub(super) fn merge(document: &Document, api: &EntityIndex) -> Result<Document, 
     })
 }
 
-/// Warns of the entities of a file that applied ones have replaced, once for each kind.
+/// Warns of entities in the file that have no effect, because `tyr apply` has moved them to the store. There
+/// is one warning for each kind.
 pub(super) fn replacement_warnings(document: &Document, api: &EntityIndex) -> Vec<Problem> {
     let warnings = EntityKind::ALL.into_iter().filter_map(|kind| {
   let replaced = replaced_positions(api, kind);
@@ -79,8 +80,8 @@ impl Merge<'_> {
         }
     }
 
-    /// Reports keys of the file that conflict with applied entities: an applied key of the same name,
-    /// or an access profile that has moved to the store without them.
+    /// Reports keys of the file that conflict with entities from `tyr apply`: a stored key has the same name,
+    /// or the key's access profile has moved to the store without it.
     fn check_file_keys(&mut self, document: &Document) {
         let kind = EntityKind::VirtualKey;
         for (index, key) in document.file.virtual_keys.iter().enumerate() {

@@ -103,7 +103,7 @@ use crate::problem::{Cause, FieldPath, Finding, Problem};
 use crate::prompts::PromptLibrary;
 use crate::reference::{Environment, References, ResolvedText, is_reference};
 
-/// The shared state that a document is resolved with.
+/// The state of the node that is needed to turn a parsed configuration into a running one.
 #[derive(Clone, Copy, Debug)]
 pub struct ResolveContext<'a> {
     /// The counters of limits. Unchanged limits keep their counters.
@@ -114,8 +114,8 @@ pub struct ResolveContext<'a> {
     pub revision: u64,
     /// The source of `env.` and `file.` references.
     pub environment: &'a Environment,
-    /// The running configuration, if any. Its learned token ratios and stored virtual keys are carried
-    /// over.
+    /// The running configuration, if any. Its stored virtual keys, and the ratio of tokens to bytes that it
+    /// has learned for each model, are carried over.
     pub previous: Option<&'a LiveConfig>,
     /// The current time, which decides which models are retired and which prices apply.
     pub now: Timestamp,
@@ -168,7 +168,7 @@ pub struct StartupConfig {
     pub cache_size: u64,
     /// `server.max_memory` as of startup, which sizes the queues.
     pub memory: MemoryBudget,
-    /// The OpenTelemetry collector.
+    /// The collector that receives traces and metrics. `None` if they are not exported.
     pub otlp: Option<OtlpSettings>,
     /// True if the file has the section `catalogue`. In a cluster, changing this needs a restart.
     pub has_catalogue: bool,
@@ -317,8 +317,8 @@ pub fn check_part(
     checks.finish()
 }
 
-/// Resolves only the store and the encryption keys of a file, so that commands work
-/// without the references that only a node needs.
+/// Resolves only the store and the encryption keys of a file, so that commands work without the environment
+/// variables and secret files that only a node needs.
 pub fn store_and_keys(
     document: &Document,
     environment: &Environment,
@@ -363,7 +363,7 @@ struct BasePlan {
     dangling: Vec<Dangling>,
 }
 
-/// Validates a file on its own, without the entities of the API.
+/// Validates a file on its own, without the entities in the store.
 fn plan(
     document: &Document,
     references: References<'_>,
@@ -376,7 +376,7 @@ fn plan(
     let mut startup = server::startup(&mut checks, file);
     let ring = store::encryption(&mut checks, file);
     let mut base = base_plan(&mut checks, file, None, in_use);
-    // Forget dangling references: a site's file may name entities that its hub will send.
+    // Forget the names that were not found: an edge site's file may name entities that its hub will send.
     base.dangling.clear();
     // `base_plan` ran with an empty key ring, so fill in the real keys.
     base.admin.session_key = ring.session_key().cloned();
@@ -393,8 +393,8 @@ fn plan(
     checks.finish().map(|warnings| (plan, warnings))
 }
 
-/// Plans the base of `file`. If the entities of the API are merged into it, `api` is
-/// their index.
+/// Validates everything in `file` except the virtual keys. If the stored entities are merged into `file`,
+/// `api` is their index.
 fn base_plan(
     checks: &mut Checks<'_>,
     file: &ConfigFile,
@@ -552,8 +552,8 @@ impl<'a> Checks<'a> {
         })
     }
 
-    /// Returns the value of a text that may be a reference. `None` if references are
-    /// skipped, or if reading failed, which is reported.
+    /// Returns the text itself, or its value if it is an `env.` or `file.` reference. Returns `None` if
+    /// references are skipped, or if reading failed, which is reported.
     fn read(&mut self, path: &FieldPath, text: &str) -> Option<String> {
         match self.references.read(text) {
             Ok(ResolvedText::Text(value)) => {
@@ -577,8 +577,8 @@ impl<'a> Checks<'a> {
         }
     }
 
-    /// Reads a secret of at least `least` printable characters. If it was not read,
-    /// its reference is returned instead, so that duplicates are still found.
+    /// Reads a secret of at least `least` printable characters. For an `env.` or `file.` reference that was
+    /// not read, it returns the reference itself, so that duplicates are still found.
     fn secret(&mut self, path: &FieldPath, text: &str, least: usize) -> Secret {
         let Some(secret) = self.read(path, text) else {
             return Secret::new(text.to_owned());

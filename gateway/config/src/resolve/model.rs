@@ -26,7 +26,6 @@ pub(super) struct ModelPlan {
 
 /// The source of a model's price.
 pub(super) enum PriceOrigin {
-    /// The model is free.
     Free,
     /// The configuration states prices. The price list supplies those that it omits.
     Written(Box<policy::PartialPrice>),

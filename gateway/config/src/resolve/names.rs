@@ -15,14 +15,14 @@ use crate::file::{ConfigFile, ModelEntry};
 use crate::index::EntityKind;
 use crate::problem::FieldPath;
 
-/// The names of all entities of one base, against which references are checked.
+/// The names of all entities except virtual keys. A field that names another entity is checked against them.
 #[derive(Debug, Default)]
 pub struct EntityNames {
     providers: BTreeMap<Arc<str>, ProviderNames>,
     /// The model ids by provider and model name. An unknown provider can appear here too.
     models: BTreeMap<Arc<str>, BTreeMap<Arc<str>, ModelId>>,
     aliases: BTreeSet<Arc<str>>,
-    /// Pairs of a provider and the `upstream_name` or `base_model` of one of its entries.
+    /// Pairs of a provider and the `upstream_name` or `base_model` of one of its entries in `models`.
     upstream_names: Vec<(Arc<str>, Arc<str>)>,
     /// The providers in `hub.local_providers`, which only edge sites define.
     pub(super) local_providers: BTreeSet<String>,
@@ -42,9 +42,10 @@ pub struct EntityNames {
     pub(super) mcp_tool_groups: BTreeSet<Arc<str>>,
     /// The positions in `models` of all entries that are models, in order of their id.
     pub(super) entries: Vec<usize>,
-    /// The number of models without an entry. Their ids follow those of the entries.
+    /// The number of models that only `providers[].models` names. Their ids follow those of the entries in
+    /// `models`.
     implicit: u32,
-    /// The models without an entry that the price list lacks.
+    /// The models that only `providers[].models` names, and that the price list lacks.
     unlisted: BTreeSet<ModelId>,
     /// The patterns in `providers[].models`, by provider.
     patterns: BTreeMap<Arc<str>, ModelPatterns>,
@@ -79,8 +80,8 @@ impl EntityNames {
         provider.flat_map(|provider| provider.credentials.iter().map(|name| &**name))
     }
 
-    /// Returns true if other entities may refer to this model. The provider may serve it
-    /// without an entry, now or with another price list.
+    /// Returns true if other entities may refer to this model: the provider has it, or a pattern in its
+    /// `models` matches the name, so that it may serve it with another price list.
     pub(crate) fn has(&self, provider: &str, model: &str) -> bool {
         let patterns = self.patterns.get(provider);
         self.model(provider, model).is_some() || patterns.is_some_and(|it| it.cover(model))
@@ -95,13 +96,13 @@ impl EntityNames {
         })
     }
 
-    /// Sets which models a provider may serve without an entry.
+    /// Records a provider's `models` patterns, which let it serve models that have no entry of their own.
     pub(super) fn cover(&mut self, provider: &str, patterns: ModelPatterns) {
         self.patterns.insert(text(provider), patterns);
     }
 
-    /// Adds a model without an entry and returns its name. Returns `None` if the provider already has
-    /// that model.
+    /// Adds a model that only `providers[].models` names, and returns its name. Returns `None` if the
+    /// provider already has that model.
     pub(super) fn add(&mut self, provider: &str, model: &str, is_listed: bool) -> Option<Arc<str>> {
         if self.model(provider, model).is_some() {
             return None;
@@ -173,7 +174,8 @@ impl EntityNames {
             })
     }
 
-    /// Returns true if this is the identity of any model, with or without its date.
+    /// Returns true if `name` is the provider-independent name (`model_identity`) of any model, with or
+    /// without its release date.
     pub(super) fn has_identity(&self, name: &str) -> bool {
         let mut identities = self.all_names().map(|(_, model)| model_identity(model));
         identities.any(|identity| identity == name || policy::undated(&identity) == name)

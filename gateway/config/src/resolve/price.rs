@@ -137,7 +137,8 @@ fn per_million(checks: &mut Checks<'_>, at: &FieldPath, money: &Money) -> PerMil
     })
 }
 
-/// Parses multipliers like amounts of money, with a precision of one millionth.
+/// Parses named price multipliers, such as `{fast: 2}`. They are written like amounts of money, and kept with
+/// a precision of one millionth.
 fn factors(
     checks: &mut Checks<'_>,
     at: &FieldPath,

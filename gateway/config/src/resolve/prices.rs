@@ -22,10 +22,10 @@ use crate::reference::{TextSource, text_source};
 /// The minimum of `catalogue.every`.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Where the prices of a base come from.
+/// The price list of a configuration, its source, and what is needed to look up each provider's prices.
 pub(super) struct PricePlan {
     pub(super) source: Option<SourcePlan>,
-    /// The list that the models were planned with.
+    /// The price list that the models were validated against.
     pub(super) list: Arc<PriceList>,
     /// The vendor of each provider, indexed by `ProviderId`.
     pub(super) vendors: Vec<Vendor>,
@@ -33,7 +33,7 @@ pub(super) struct PricePlan {
     pub(super) multipliers: Arc<[Option<PriceMultiplier>]>,
 }
 
-/// A validated source that is not connected yet.
+/// Where and how often the price list is fetched. The settings are validated, but no client exists yet.
 pub(super) struct SourcePlan {
     place: PlannedPriceLocation,
     every: Duration,
@@ -45,7 +45,7 @@ enum PlannedPriceLocation {
         allow_private: bool,
     },
     FilePath(PathBuf),
-    /// The source is a reference that was not read, or is invalid.
+    /// `catalogue.source` is invalid, or is an `env.` reference that was not read.
     Unread,
 }
 
@@ -88,7 +88,7 @@ pub(super) fn source(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<Sourc
 }
 
 impl SourcePlan {
-    /// Builds the source. `Err` explains why the address cannot be used.
+    /// Builds the source that the price list is fetched from. `Err` explains why its address cannot be used.
     fn build(&self, into: &ResolveContext<'_>) -> Result<Option<PriceSource>, String> {
         match &self.place {
             PlannedPriceLocation::Unread => Ok(None),
@@ -113,7 +113,7 @@ pub(super) fn list_in_use(file: &ConfigFile, previous: Option<&LiveConfig>) -> A
     }
 }
 
-/// Returns the source of prices, with the list that the plan was made with.
+/// Builds the pricing of a running configuration: the price list in `plan`, and the source of its updates.
 pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pricing, String> {
     let source = plan.source.as_ref();
     let source = source.map(|source| source.build(into)).transpose()?;
@@ -127,9 +127,9 @@ pub(super) fn pricing(plan: &PricePlan, into: &ResolveContext<'_>) -> Result<Pri
     })
 }
 
-/// Copies a model's limits, capabilities and retirement date from the price list, and the prices that
-/// the configuration omits. A model that the list lacks is left unchanged. Returns true if its price
-/// comes from a delisted entry.
+/// Copies a model's limits, capabilities and retirement date from the price list, and the prices that the
+/// configuration omits. A model that the list lacks is left unchanged. Returns true if its price is the last
+/// known one, because the list's source has dropped the model.
 pub(super) fn from_list(
     model: &mut policy::Model,
     origin: &PriceOrigin,
@@ -157,8 +157,8 @@ pub(super) fn from_list(
     let mut is_delisted = false;
     if matches!(origin, PriceOrigin::List(_)) {
         let general = listed.price_at(now);
-        // An explicit `catalogue_name` overrides the regional price. The Mantle name that `tyr import`
-        // writes does not count as explicit.
+        // An explicit `catalogue_name` overrides the regional price. The name `bedrock_mantle/MODEL`, which
+        // `tyr import` writes, does not count as explicit.
         let is_own = |name: &str| name.strip_prefix("bedrock_mantle/") == Some(&*model.base_model);
         let is_chosen =
             !model.is_implicit && wanted.catalogue_name.is_some_and(|name| !is_own(name));
@@ -195,8 +195,8 @@ fn entry_in_aws_region<'a>(
     let of_mantle =
         || entry(&format!("bedrock_mantle/{region}")).or_else(|| entry("bedrock_mantle"));
     let listed = vendor.is_mantle.then(of_mantle).flatten();
-    // If a model has a global profile, only its `global.` name gets that price. Other names pay the
-    // `us.` price.
+    // If a Bedrock model has a global inference profile, only its `global.` name gets that profile's price.
+    // Other names pay the `us.` price.
     let outside_global = || {
         list.entry(&format!("global.{}", wanted.upstream_name))?;
         list.entry(&format!("us.{}", wanted.upstream_name))

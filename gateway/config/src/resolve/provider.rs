@@ -32,7 +32,8 @@ use crate::prices::{PriceList, PriceQuery};
 use crate::problem::FieldPath;
 use crate::reference::{References, ResolvedText};
 
-/// A provider as `policy` and `upstream` need it, without its counters.
+/// A validated provider: its settings for routing and for connections, and its limits, which have no counters
+/// yet.
 pub(super) struct ProviderPlan {
     pub(super) policy: policy::Provider,
     pub(super) upstream: UpstreamConfig,
@@ -46,9 +47,11 @@ pub(super) struct Vendor {
     pub(super) name: Option<&'static str>,
     /// True if requests go to the vendor itself.
     pub(super) is_direct: bool,
-    /// True if models have the APIs that price lists name. A proxy may offer others.
+    /// True if the price list can be trusted on which APIs each model has, such as only the Responses API. A
+    /// proxy may offer other APIs.
     pub(super) has_listed_apis: bool,
-    /// True if the address is a reference that was not read.
+    /// True if the address is unknown, for example because it is an `env.` or `file.` reference that was not
+    /// read.
     pub(super) is_unread: bool,
     /// The name of the regional price multiplier that applies to this address, if any.
     pub(super) surcharge: Option<&'static str>,
@@ -67,7 +70,7 @@ impl Vendor {
         let url = first.map_or(&provider.base_url, |endpoint| &endpoint.base_url);
         let text = match (url.is_empty(), known) {
             (true, Some(known)) => known.base_url.map(str::to_owned),
-            // Problems are reported where the address is checked.
+            // Ignore an address that cannot be read. The validation of the provider reports it.
             _ => match references.read(&url.0) {
                 Ok(ResolvedText::Text(text)) => Some(text),
                 _ => None,
@@ -144,7 +147,8 @@ impl Vendor {
     }
 }
 
-/// Returns the name of the multiplier for a regional address.
+/// Returns the name under which price lists have the surcharge for a regional address, such as `eu`. `None`
+/// if the address is not regional.
 fn surcharge(url: &str, host: Option<&str>) -> Option<&'static str> {
     match host.and_then(|host| vendor::at(host)?.region(host)) {
         Some("us") => Some("us"),
@@ -378,8 +382,8 @@ const STREAM_HEAD: Duration = Duration::from_secs(60);
 /// The default timeout of a non-streamed response. Its headers arrive only at the end, so it covers
 /// them too.
 const WHOLE_RESPONSE: Duration = Duration::from_secs(600);
-/// The default header timeout of a non-streamed response if another choice can take over. The official
-/// SDKs give up after 600 s, so this leaves half of their time for that choice.
+/// The default header timeout of a non-streamed response if the request can fail over to another model or
+/// provider. The official SDKs give up after 600 s, so this leaves half of their time for the failover.
 const UNARY_HEAD_WITH_FALLBACK: Duration = Duration::from_secs(300);
 /// The valid range of `dead_connection`. TCP keepalive counts in whole seconds, and needs several
 /// probes.
@@ -505,7 +509,8 @@ fn endpoints(
 fn regional_url(checks: &Checks<'_>, provider: &file::Provider) -> Option<String> {
     let region = provider.auth.as_ref()?.region.as_ref()?;
     let ResolvedText::Text(region) = checks.references.read(&region.0).ok()? else {
-        // The reference is not read, so use a dummy region to check the rest.
+        // The region is an `env.` or `file.` reference that is not read, so check the rest with a dummy
+        // region.
         return vendor::regional_url(&provider.name, dialect(provider), "region");
     };
     vendor::regional_url(&provider.name, dialect(provider), &region)

@@ -13,7 +13,7 @@ use crate::problem::{Finding, Problem};
 /// Maximum number of keys that are reported individually.
 const REPORTED_KEYS_MAX: usize = 20;
 
-/// The names of the previous base that a new one lacks.
+/// The names of the entities, other than virtual keys, that a change of the configuration removes.
 #[derive(Default)]
 struct RemovedNames {
     teams: BTreeSet<Arc<str>>,
@@ -62,7 +62,8 @@ pub fn keys_losing_a_reference<'a>(
     let keys = (!lost.is_empty()).then(|| previous.policy.keys());
     keys.into_iter().flatten().filter_map(move |key| {
         lost.named_by(&key)?;
-        // For an unresolved key, the snapshot has an outdated version, which the new base replaces.
+        // Skip a key that already names something unknown. The snapshot has an outdated version of it, which
+        // is rebuilt with the new configuration.
         if previous.unresolved.contains_key(&key.name) {
             return None;
         }

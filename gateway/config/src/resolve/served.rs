@@ -57,7 +57,8 @@ const AHEAD: Duration = Duration::from_secs(30 * 86_400);
 #[derive(Debug)]
 pub(super) struct ModelPatterns {
     names: Box<[Box<str>]>,
-    /// True if the price list is known, so that names without a model can be reported.
+    /// True if the provider's models in the price list are known, so that a name which matches none of them
+    /// can be reported.
     pub(super) is_list_known: bool,
 }
 
@@ -135,8 +136,8 @@ impl ListInUse {
     ) -> Option<Listed<'a>> {
         let list = vendor.price_list(&self.list);
         let is_anthropic = dialect(provider) == Dialect::Anthropic;
-        // Later vendors override earlier ones. Converse is included because Mantle's entries may lack
-        // new models.
+        // Models of a later vendor in `lists` override those of an earlier one. Bedrock Mantle also gets the
+        // models of Bedrock's Converse API, because its own entries may lack new models.
         let lists: &[&str] = match vendor.name? {
             _ if vendor.is_mantle => &["bedrock_converse", MANTLE],
             "vertex_ai" if is_anthropic => {
@@ -230,7 +231,7 @@ impl ModelPatterns {
     }
 }
 
-/// Adds the models of `providers[].models` to `names`, and returns their plans in the
+/// Adds the models that `providers[].models` selects to `names`, and returns their validated settings in the
 /// order of their ids.
 pub(super) fn served(
     checks: &mut Checks<'_>,

@@ -202,7 +202,8 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() != 0 && one.port() == other.port() && share_ip
 }
 
-/// Parses `IP:port`. Returns a placeholder if it was not read or is invalid.
+/// Parses `IP:port`. Returns `127.0.0.1:0` as a stand-in if the text is invalid, or is an `env.` or `file.`
+/// reference that was not read.
 pub(super) fn address(checks: &mut Checks<'_>, at: &FieldPath, text: &AddressText) -> SocketAddr {
     let stand_in = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
     let Some(text) = checks.read(at, &text.0) else {

@@ -22,7 +22,7 @@ use crate::problem::{FieldPath, Finding};
 
 const OFFLINE_MAX: Duration = Duration::from_secs(90 * 86_400);
 
-/// The port for edge sites.
+/// The address and certificate with which this node serves edge sites as their hub.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HubSettings {
     pub listen: SocketAddr,
@@ -205,7 +205,8 @@ pub(super) fn hub_access(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<H
     Some(HubAccess { url, token, ca_pem })
 }
 
-/// Returns the internal strict budget through which a site leases its offline allowance from the hub.
+/// Returns the internal strict budget that counts all spending of an edge site. Each contact with the hub
+/// renews the amount that the site may spend while offline.
 pub(super) fn allowance() -> LimitPlan {
     LimitPlan {
         models: None,

@@ -15,7 +15,7 @@ use crate::file::{
 use crate::problem::FieldPath;
 use crate::reference::References;
 
-/// The database for usage records, counters and entities of the API.
+/// The database for usage records, counters, and the entities that the admin API creates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreSettings {
     /// A database file.
@@ -30,8 +30,8 @@ pub enum StoreSettings {
 /// A Postgres server and how to reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PostgresSettings {
-    /// The URL `postgres://…`, which may contain a password, or a reference that is read at each
-    /// connection. It replaces `host`, `port`, `user` and `database`.
+    /// The URL `postgres://…`, which may contain a password. An `env.` or `file.` reference is read at each
+    /// connection. The URL replaces `host`, `port`, `user` and `database`.
     pub url: Option<SecretText>,
     /// The server's name or address.
     pub host: String,
@@ -40,12 +40,12 @@ pub struct PostgresSettings {
     pub database: String,
     /// The schema of Tyr's tables. `None` uses the schema in the URL, else the server's default.
     pub schema: Option<String>,
-    /// The password, or a reference that is read at each connection.
+    /// The password, or an `env.` or `file.` reference to it that is read at each connection.
     pub password: Option<SecretText>,
     /// The TLS mode. `None` uses the mode in the URL, else a default that depends on the host.
     pub tls: Option<StoreTlsMode>,
-    /// The CAs of the server's certificate as PEM, or a reference that is read at each connection.
-    /// `None` trusts the public CAs.
+    /// The CAs of the server's certificate as PEM, or an `env.` or `file.` reference that is read at each
+    /// connection. `None` trusts the public CAs.
     pub ca: Option<String>,
     /// Maximum number of connections.
     pub pool: usize,
@@ -235,7 +235,8 @@ fn text(
     }
 }
 
-/// Resolves the keys that encrypt secrets at rest; none if references are not read.
+/// Resolves the keys that encrypt secrets at rest. The result is empty if a key is invalid, or if `env.` and
+/// `file.` references are skipped.
 pub(super) fn encryption(checks: &mut Checks<'_>, file: &ConfigFile) -> KeyRing {
     let keys = &file.encryption.keys;
     let all = FieldPath::root().key("encryption").key("keys");

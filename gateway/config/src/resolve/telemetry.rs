@@ -8,7 +8,8 @@ use super::url::is_private_host;
 use crate::file::{self, ConfigFile};
 use crate::problem::FieldPath;
 
-/// Resolves `telemetry.otlp`. Returns `None` if it is absent, or its endpoint is invalid or unread.
+/// Resolves `telemetry.otlp`. Returns `None` if it is absent, or if its endpoint is invalid or an `env.` or
+/// `file.` reference that was not read.
 pub(super) fn otlp(checks: &mut Checks<'_>, file: &ConfigFile) -> Option<OtlpSettings> {
     let otlp = file.telemetry.otlp.as_ref()?;
     let at = FieldPath::root().key("telemetry").key("otlp");

@@ -32,7 +32,7 @@ struct Sources<'a> {
     in_use: &'a ListInUse,
 }
 
-/// A resolved document.
+/// A validated configuration that is ready to run, with its warnings.
 #[derive(Debug)]
 pub struct Resolved {
     /// The configuration for the request path.
@@ -45,7 +45,7 @@ pub struct Resolved {
     pub ring: KeyRing,
 }
 
-/// The parts of a base that are not in `policy`.
+/// The resolved settings that belong neither to the `policy` snapshot nor to a virtual key.
 struct BaseRest {
     names: EntityNames,
     bounds: RequestBounds,
@@ -59,7 +59,7 @@ struct BaseRest {
     dangling: Vec<Dangling>,
 }
 
-/// Resolves a document together with the running entities of the API, or returns all
+/// Resolves a configuration file together with the stored entities that the node is running, or returns all
 /// problems of the combination.
 pub fn resolve(document: &Document, into: &ResolveContext<'_>) -> Result<Resolved, Vec<Problem>> {
     let references = References::Resolve(into.environment);
@@ -218,7 +218,8 @@ pub fn dry_run(
     })
 }
 
-/// Returns the policy of a file alone, with the built-in price list and without reading references.
+/// Returns the policy of a file alone, without virtual keys. It uses the built-in price list, and reads no
+/// `env.` or `file.` references.
 pub fn policy_of(document: &Document) -> Result<Snapshot, Vec<Problem>> {
     let (plan, _) = plan(
         document,
@@ -271,8 +272,8 @@ fn with_file_keys(
     policy
 }
 
-/// Returns `previous` with a new base from `document` and `entries`. The virtual keys in
-/// `entries` must be those of `previous`.
+/// Returns `previous` with a new base, which is everything except the virtual keys, from `document` and
+/// `entries`. The virtual keys in `entries` must be those of `previous`.
 pub fn base(
     document: &Document,
     previous: &LiveConfig,
@@ -284,8 +285,8 @@ pub fn base(
     base_tolerating(known, document, previous, entries, ring, into)
 }
 
-/// Like [`base`], but `tolerate` decides which dangling references are accepted. With `Tolerate::All`,
-/// the caller must then resolve again the virtual keys that lose a reference.
+/// Like [`base`], but `tolerate` decides which names of missing entities are accepted. With `Tolerate::All`,
+/// the caller must then resolve again the virtual keys that name a removed entity.
 pub fn base_tolerating(
     tolerate: Tolerate<'_>,
     document: &Document,
@@ -353,7 +354,7 @@ fn list_in_use(file: &ConfigFile, into: &ResolveContext<'_>) -> ListInUse {
     }
 }
 
-/// Parses and validates the key of the API that is stored under `name`.
+/// Parses and validates `body`, the virtual key that the store has under `name`.
 pub fn plan_stored_key(
     name: &str,
     body: &str,
@@ -391,7 +392,7 @@ pub(super) fn stored_key(
     })
 }
 
-/// Returns a problem of a key of the API.
+/// Returns a problem with the stored virtual key `name`. `pointer` is the JSON pointer to the field.
 pub fn key_problem(name: &str, pointer: &str, finding: impl Into<Finding>) -> Problem {
     Problem {
         path: pointer.to_owned(),
@@ -437,9 +438,9 @@ fn check_key(
     checks.finish().map(|_| plan)
 }
 
-/// Validates the file's base merged with the stored entities, and returns the merged document with its
-/// plan. If the store has no base entities, it returns no document and `alone`, the plan of the file by
-/// itself.
+/// Merges the stored entities into the file, and validates everything except the virtual keys. Returns the
+/// merged document and the validated settings. If there is nothing to merge, it returns no document and
+/// `alone`, the validated settings of the file by itself.
 fn check_base(
     document: &Document,
     alone: BasePlan,
@@ -564,8 +565,8 @@ pub fn withdraw_stored_key(live: &mut LiveConfig, name: &str, revision: u64) {
     }
 }
 
-/// Records the dangling references of a new base. Then resolves again the keys that were unresolved,
-/// had dangling references, or whose access profile or membership has changed.
+/// Records `in_base`, the missing names that entities other than virtual keys refer to. Then resolves again
+/// the keys that referred to missing names, or whose access profile or team membership has changed.
 fn settle_references(live: &mut LiveConfig, in_base: Vec<Dangling>, into: &ResolveContext<'_>) {
     live.dangling.set_base(in_base);
     let waiting = live.unresolved.keys().chain(live.dangling.key_names());

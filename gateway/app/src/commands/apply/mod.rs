@@ -246,7 +246,8 @@ fn value_lines(outcome: &ApplyOutcome) -> String {
         .collect()
 }
 
-/// Prints the outcome of a stored change, and waits for its rollout and its watch.
+/// Prints the outcome of a stored change, and waits for the nodes to apply it. With `watch_length`, it also
+/// waits while traffic is watched for harm from the change.
 fn finish(
     outcome: &ApplyOutcome,
     watch_length: Option<Duration>,

@@ -12,7 +12,7 @@ use policy::Timestamp;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Tokens by the provider's name of the model.
+/// The token totals of each model, keyed by the name that the provider uses for the model.
 pub(super) type ReportedModels = BTreeMap<String, TokenTotals>;
 
 /// The provider whose format a usage report has.
@@ -55,7 +55,7 @@ pub(super) enum ReportError {
     MixedProviders,
 }
 
-/// The usage of one model in one part of the report.
+/// The usage of one model in one period of the report.
 #[derive(Clone, Debug, PartialEq)]
 struct ReportRow {
     from: Timestamp,

@@ -16,7 +16,7 @@ const MODEL_HEADS: [&str; 7] = [
     "DAY", "MODEL", "REQUESTS", "INPUT", "REPORTED", "OUTPUT", "REPORTED",
 ];
 
-/// Formats the limits, each with its differences below it.
+/// Formats the audited limits as a table. Below each limit, it lists the differences that the audit found.
 pub(super) fn of_limits(audit: &AuditResponse) -> String {
     if audit.limits == 0 {
         return "no limit has usage in this period\n".to_owned();
