@@ -498,7 +498,7 @@ pub fn credential(
     ))
 }
 
-/// Returns the path prefix of a provider's endpoints, and an alternative if the URL is ambiguous.
+/// Returns the path prefix of a provider's endpoints, and a second one if it is unclear whether it has `/v1`.
 pub fn base_paths(
     dialect: Dialect,
     path: &str,

@@ -91,7 +91,7 @@ impl ProviderErrorBody {
         }
     }
 
-    /// Adds the status of the response, on which some causes depend.
+    /// Adds the response's HTTP status, because some kinds of `ErrorCause` are recognized by it.
     #[must_use]
     pub fn with_status(mut self, status: StatusCode) -> Self {
         self.status = Some(status);

@@ -109,8 +109,7 @@ pub(crate) struct Position {
     pub(crate) id: Option<String>,
 }
 
-/// Which choices of a chat stream were seen, and which of them have finished:
-/// one bit an index.
+/// Which items of `choices` a chat stream has begun, and which of them have finished. Each index has one bit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Choices {
     seen: u128,
@@ -147,7 +146,7 @@ impl UsageAccumulator {
         self.model = view::owned_text(value);
     }
 
-    /// Keeps the id of a response.
+    /// Records the response's id from a JSON string, unless it is too long or an id is known already.
     pub(crate) fn identify(&mut self, value: &[u8]) {
         if value.len() <= MAX_ID {
             let position = self.position.get_or_insert_default();
@@ -176,7 +175,7 @@ impl UsageAccumulator {
         }
     }
 
-    /// Notes the `id` of a JSON object.
+    /// Records the `id` of an item or container that the response has created, given its JSON object.
     pub(crate) fn note_created_object(&mut self, kind: ReferenceKind, object: Option<&[u8]>) {
         if let Some(id) = object.and_then(|object| view::field(object, b"id")) {
             self.note_created(kind, view::owned_text(id).as_deref());
@@ -203,7 +202,7 @@ impl UsageAccumulator {
         self.awaits_reason = false;
     }
 
-    /// Notes the name of a tool call. Some servers repeat it with each piece of the arguments.
+    /// Starts a tool call, unless one is unfinished: some servers repeat its name with each piece.
     pub(crate) fn begin_call(&mut self) {
         if self.call.is_none_or(|call| call.is_complete) {
             self.call = Some(Arguments::default());
@@ -238,7 +237,7 @@ impl UsageAccumulator {
             }
             ApiOperation::Converse => self.converse_document(|name| json.field(name)),
             _ if endpoint.counts_tokens() => {}
-            // OpenAI bills only the input tokens of decisions.
+            // OpenAI bills only the input tokens of `/v1/decisions`.
             ApiOperation::Decisions => {
                 self.usage = openai::usage(usage).map(|usage| Usage {
                     output: 0,

@@ -75,12 +75,12 @@ impl Meter {
 
     /// Returns true if the stream has delivered everything, except perhaps a closing event such as `[DONE]`.
     pub fn has_all(&self) -> bool {
-        // Some servers send a finish reason between the pieces of a call.
+        // Some servers send a finish reason between the pieces of a tool call.
         let may_go_on = self.is_in_arguments() && self.finish_class() != Some(FinishClass::Length);
         self.saw_terminal() || self.saw_finish() && self.reported().is_some() && !may_go_on
     }
 
-    /// Returns true if a response has failed without a reason. Azure sends that in the next event.
+    /// Returns true if a response has failed without stating its error. Azure sends that in the next event.
     pub fn awaits_reason(&self) -> bool {
         self.tally.awaits_reason
     }

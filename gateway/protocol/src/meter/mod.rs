@@ -39,7 +39,7 @@ const BYTES_PER_TOKEN: u64 = 4;
 /// repeat a whole response, pass in parts. Reads from providers have the same size.
 pub const EVENT_HELD_MAX: usize = 64 * 1024;
 
-/// Which model served a call within a response.
+/// Which model served one of the separately priced model calls that make up a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy<'a> {
     /// The requested model.
@@ -60,7 +60,7 @@ pub struct Meter {
     pattern: DeltaPattern,
     /// The state of an event that is too large to buffer and is being relayed in parts.
     large: Option<Box<LargeEvent>>,
-    /// True if the last hidden event ended in CR. An LF at the start of the next batch is hidden too.
+    /// True if the last event hidden from the client ended in CR, so that a following LF is hidden too.
     hidden_cr: bool,
     /// True after the first bytes of the stream.
     began: bool,
@@ -143,8 +143,8 @@ impl Meter {
         }
     }
 
-    /// Reads a batch and returns the bytes for the client. A part of an event
-    /// always passes unchanged.
+    /// Meters the next events of a stream, and returns the bytes for the client. An event that is too large
+    /// to buffer arrives in parts, which always pass unchanged.
     pub fn on_batch(&mut self, batch: Batch) -> Bytes {
         match batch {
             Batch::Events(events) => self.on_events(events),
@@ -212,8 +212,8 @@ impl Meter {
         Bytes::from(kept)
     }
 
-    /// Counts the text deltas that match the learned pattern without parsing them, and returns the first
-    /// event that does not match.
+    /// Counts, without parsing them, the next events that have the same form as an earlier text delta
+    /// (`pattern`). Returns the first event with another form.
     fn next_to_parse<'a>(&mut self, events: &mut Events<'a>) -> Option<Event<'a>> {
         while let Some(delta) = self.pattern.read(events.rest()) {
             self.tally.output_bytes += json_view::text_len(delta.text);
@@ -407,7 +407,7 @@ impl Meter {
             .unwrap_or_default()
     }
 
-    /// Returns the model that is charged for the usage outside of the listed calls.
+    /// Returns the model that is charged for usage that belongs to no separately priced model call.
     pub fn served_by(&self) -> ServedBy<'_> {
         let transcriber = self.transcriber.as_deref();
         transcriber.map_or(ServedBy::Requested, ServedBy::Named)
@@ -562,7 +562,7 @@ fn has_text(endpoint: ApiOperation) -> bool {
 fn read_large(endpoint: ApiOperation, tally: &mut UsageAccumulator, event: &LargeEvent) {
     let before = tally.output_bytes;
     read(endpoint, tally, &event.as_event());
-    // Count the text that was not kept only if the event is new output, and not a repetition of it.
+    // Count the unbuffered text only if the event is new output, and does not repeat earlier output.
     if tally.output_bytes > before {
         tally.output_bytes += event.text_left_out();
     }

@@ -142,7 +142,7 @@ impl UsageAccumulator {
         self.output_bytes += bytes + reasoning;
     }
 
-    /// Reads a piece of a call, and returns the bytes of its name and arguments.
+    /// Reads a piece of a tool call, and returns the length of its name and arguments in bytes.
     pub(crate) fn function(&mut self, function: view::Json<'_>) -> u64 {
         let [name, arguments] = function.pick(["name", "arguments"]);
         let name_bytes = view::text_len(name.0);
@@ -291,7 +291,7 @@ impl UsageAccumulator {
         self.hosted.file_searches = self.hosted.file_searches.max(streamed.1);
     }
 
-    /// Counts an output item if it is a call for which the provider has a fee.
+    /// Counts an output item if it is a tool call with a fee: a web search, a file search or running code.
     fn read_tool_call(&mut self, item: &[u8]) {
         let item = view::Json(item);
         let container = |of: view::Json<'_>| view::owned_text(of.at("container_id").0);

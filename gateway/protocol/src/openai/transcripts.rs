@@ -17,7 +17,7 @@ const PENDING_MAX: usize = 256;
 /// Only this many leading bytes of an item's id are kept and compared.
 const ID_MAX: usize = 128;
 
-/// A transcript that is to be charged.
+/// A transcript of the user's speech in a realtime session that has ended, and must now be charged.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Transcript {
     /// The length of the transcript's text, for an estimate if no usage was reported.
@@ -25,7 +25,7 @@ pub struct Transcript {
     pub reported: Option<Usage>,
 }
 
-/// The transcripts of one session.
+/// Tracks the transcripts of the user's speech in one realtime session until their usage arrives.
 #[derive(Debug, Default)]
 pub struct Transcripts {
     /// The latest transcription model. It is kept after transcription is turned off, because pending

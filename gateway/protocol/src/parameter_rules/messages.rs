@@ -106,7 +106,7 @@ fn fit_thinking(request: &mut Parameters<'_>, model: Model) {
         Some("adaptive") if !model.is_adaptive() => {
             let effort = request.inner_text("output_config", "effort");
             let effort = effort.as_deref().and_then(Effort::parse);
-            // The API refuses a budget beside a forced call.
+            // The API refuses a thinking budget if `tool_choice` forces a tool call.
             let budget = thinking_budget(None, effort.unwrap_or(Effort::Medium), max_tokens);
             set_budget(
                 request,

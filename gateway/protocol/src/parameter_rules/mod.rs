@@ -77,7 +77,7 @@ pub(crate) struct Parameters<'a> {
     lost: Vec<&'static str>,
 }
 
-/// Changes to a client's body.
+/// The edits that adapt the parameters in a client's body to what the model accepts.
 #[derive(Debug, Default)]
 pub struct Splices {
     /// The byte ranges of the body to replace, each with its new text.
@@ -107,8 +107,8 @@ impl Splices {
     }
 }
 
-/// Indexes and fits a body that Tyr has already changed. Returns the new body and the names of the changed
-/// fields.
+/// Adapts the parameters in a body that Tyr has already changed to what the model accepts. Returns the new
+/// body and the names of the changed fields.
 pub fn fitted(body: &Bytes, fitting: Fitting<'_>) -> (Bytes, Vec<String>) {
     let splices = JsonIndex::new(body).map(|index| splices(body, &index, fitting));
     let mut splices = splices.unwrap_or_default();
@@ -134,7 +134,7 @@ impl<'a> Parameters<'a> {
         self
     }
 
-    /// Fits the parameters, and adds them to the JSON object `body`.
+    /// Adapts the parameters to what the model accepts, and adds them to the JSON object `body`.
     pub(crate) fn write(
         mut self,
         endpoint: ApiOperation,
@@ -204,7 +204,7 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// Removes a number that the model refuses unless it is the default.
+    /// Removes the numeric parameter `name`, for a model that refuses any value other than `default`.
     fn reset(&mut self, name: &'static str, default: f64) {
         if self.number(name).is_some_and(|value| value != default) {
             self.remove(name);

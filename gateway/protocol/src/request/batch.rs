@@ -31,7 +31,7 @@ const MODEL_MAX: usize = 4_096;
 /// The service tier under which batches are priced.
 pub const TIER: &str = "batch";
 
-/// The requests of a batch.
+/// The parsed requests of a batch, grouped by their model and parameters.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BatchRequests {
     pub groups: Vec<BatchGroup>,
@@ -53,7 +53,7 @@ pub struct BatchGroup {
     pub facts: RequestFacts,
 }
 
-/// One request of a batch.
+/// The size of one request of a batch, and its position in the batch's body.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchItem {
     /// The index of the request's group in [`BatchRequests::groups`].
@@ -354,7 +354,7 @@ impl BatchRequests {
 }
 
 impl BatchItem {
-    /// Returns an edit that does what `renaming` does and also writes an output bound.
+    /// Returns one edit that applies `renaming`, the change of the model's name, and writes `bound`.
     fn bound_edit(
         &self,
         body: &[u8],

@@ -51,12 +51,11 @@ pub struct RequestFacts {
     pub model: String,
     /// True if the client has requested server-sent events.
     pub stream: bool,
-    /// Bound on the output of one choice in tokens: the largest that the
-    /// endpoint's fields state. `None` when absent, null or negative (some
-    /// servers read -1 as "no bound").
+    /// The most tokens that each generated completion may have: the largest bound that the endpoint's fields
+    /// state. `None` when absent, null or negative (some servers read -1 as "no bound").
     pub max_output_tokens: Option<u64>,
-    /// How many choices the upstream will generate: the larger of `n` and
-    /// `best_of` for each prompt, at least 1.
+    /// How many completions (items of `choices`) the provider will generate: the larger of `n` and `best_of`
+    /// for each prompt, at least 1.
     pub choices_n: u64,
     /// True if the client itself has requested the usage chunk of a stream.
     pub include_usage: bool,
@@ -108,7 +107,7 @@ pub enum OutputModality {
 }
 
 impl OutputModality {
-    /// Returns usage with `input` prompt tokens, and `output` tokens in the bucket of this modality.
+    /// Returns usage with `input` prompt tokens, and `output` tokens counted as this kind of output.
     pub fn usage(self, input: u64, output: u64) -> Usage {
         let mut usage = Usage {
             input,
@@ -316,7 +315,7 @@ fn not_json(error: &serde_json::Error) -> RequestBodyError {
     }
 }
 
-/// Returns whether the client has requested usage, and otherwise the splice that requests it.
+/// Returns whether the client has requested the stream's usage, and otherwise the edit that requests it.
 fn usage_request(
     body: &[u8],
     options: Option<RawJson<'_>>,

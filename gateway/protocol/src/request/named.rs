@@ -57,7 +57,7 @@ const CONTENT: [&str; 19] = [
     "system",
 ];
 
-/// What a request states for its additional models and for the tools of the provider.
+/// The settings in a request that affect the cost of provider-run tools and of models besides its `model`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedTerms {
     /// The largest `max_tokens` for an additional model, or zero if the request sets none.
@@ -87,7 +87,7 @@ impl NamedTerms {
         check_count(self.mentioned.len(), NAMES_MAX)
     }
 
-    /// Records a mentioned value. One value beyond the limit is kept, so that [`check_count`] fails.
+    /// Records a `model` from an unknown field. One beyond the limit is kept, so that [`check_count`] fails.
     fn mention(&mut self, name: &str) {
         if self.mentioned.len() <= MENTIONS_MAX {
             self.mentioned.insert(cut(name).into());
@@ -95,7 +95,7 @@ impl NamedTerms {
     }
 }
 
-/// The additional models of a request.
+/// The models that a request names besides its top-level `model`, such as fallbacks and models of tools.
 #[derive(Debug, Default)]
 pub(super) struct NamedModels {
     pub(super) names: Vec<Box<str>>,
@@ -373,7 +373,7 @@ impl NamedModels {
     fn end_tool(&mut self) {
         let tool = std::mem::take(&mut self.tool);
         for name in &tool.models {
-            // A tool's model list that was truncated counts as named models, so that the limit check fails.
+            // Beyond `NAMES_MAX` the tool's list is incomplete, so add its names and let `check_count` fail.
             if tool.is_of_client && tool.models.len() <= NAMES_MAX {
                 self.terms.mention(name)
             } else {

@@ -59,7 +59,7 @@ impl FieldNames {
         self.files || self.escaped
     }
 
-    /// Returns true if a field can name an item, a container or a vector store.
+    /// Returns true if a field can name an item, a container or a vector store that the provider stores.
     pub(super) fn may_name_references(self) -> bool {
         self.references || self.escaped
     }

@@ -18,7 +18,7 @@ pub struct Reference {
     pub id: Box<str>,
 }
 
-/// What a [`Reference`] names.
+/// The kind of object, stored at a provider, that a request names by its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReferenceKind {
     /// An item of OpenAI's responses and conversations, or a message of Anthropic's threads.
@@ -30,7 +30,7 @@ pub enum ReferenceKind {
 }
 
 impl ReferenceKind {
-    /// The name of the kind in the store and in messages.
+    /// Returns the kind's name, as Tyr's store and error messages write it.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Item => "item",
@@ -66,8 +66,8 @@ fn distinct(mut all: Vec<Reference>) -> Result<Vec<Reference>, RequestBodyError>
     Ok(all)
 }
 
-/// Collects the references in an object. A duplicate field is read both times, because providers differ in
-/// which of the two they use.
+/// Collects the ids of provider-stored objects in a JSON object. A duplicate field is read both times,
+/// because providers differ in which of the two they use.
 fn search(
     object: RawJson<'_>,
     is_item: bool,
@@ -107,8 +107,8 @@ fn search(
     Ok(())
 }
 
-/// Returns false for an item that the provider completes from its store: a reference, which may lack
-/// its `type`, or reasoning without its text.
+/// Returns false for an input item whose content the provider loads from its store: an `item_reference`,
+/// which may lack its `type`, or reasoning without its text.
 fn has_own_content(item: RawJson<'_>) -> Result<bool, RequestBodyError> {
     let (mut is_reasoning, mut is_other, mut has_content) = (false, false, false);
     for (name, value) in item.fields() {

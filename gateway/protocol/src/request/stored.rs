@@ -27,7 +27,7 @@ pub struct StoredState {
     pub is_kept: bool,
     /// True for a background request: the provider responds at once, and generates the output afterwards.
     pub is_background: bool,
-    /// The price tier that follows from the completion window of a background request.
+    /// The cheaper price tier, such as `background_2h`, that a background request selects by its deadline.
     pub completion_window: Option<Box<str>>,
     /// True if the request continues a thread whose earlier messages Anthropic has stored.
     pub continues_thread: bool,
@@ -179,7 +179,7 @@ fn compared_response(options: Option<RawJson<'_>>) -> Result<Option<Box<str>>, R
     )
 }
 
-/// Returns the price tier of the completion window. Ambiguous options get no discount.
+/// Returns the cheaper price tier that `completion_window` selects; `None` if the options are ambiguous.
 fn completion_window(options: Option<RawJson<'_>>) -> Option<Box<str>> {
     #[derive(Deserialize)]
     struct Options<'a> {

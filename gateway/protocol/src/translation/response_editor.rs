@@ -44,7 +44,7 @@ impl ResponseEditor {
         }
     }
 
-    /// Returns the events for the client.
+    /// Applies stop sequences, tool names, call ids and signatures, and returns the events for the client.
     pub(super) fn edit(&mut self, events: Vec<StreamEvent>) -> Vec<StreamEvent> {
         let mut edited = Vec::with_capacity(events.len());
         for mut event in events {
@@ -83,8 +83,8 @@ impl ResponseEditor {
         })
     }
 
-    /// Counts more text of the current part and returns true, if no filter could change the text. Otherwise
-    /// the caller must pass the text to `edit`.
+    /// Returns true if appended text needs no editing, and then counts it for the offsets of citations.
+    /// Otherwise the caller must pass the text to `edit`.
     pub(super) fn passes_unchanged(&mut self, text: &str) -> bool {
         let is_unfiltered = self.stop.is_empty() && !self.caller.wants_json;
         if is_unfiltered {

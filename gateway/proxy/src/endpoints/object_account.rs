@@ -20,7 +20,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::state::services::Services;
 
 impl ObjectAccount {
-    /// Returns the account that has an object.
+    /// Returns the provider account that stores `object`, such as a file or a response.
     ///
     /// # Errors
     /// The account is not configured any more, or the key may not use the provider any more.
@@ -54,8 +54,8 @@ impl ObjectAccount {
         })
     }
 
-    /// Returns the targets for a new object whose request names no model. It takes the key's first
-    /// provider that has OpenAI's Responses API.
+    /// Returns where to create a stored object whose request names no model: at the key's provider that
+    /// supports OpenAI's Responses API best. A file may also go to an OpenAI-compatible provider without it.
     ///
     /// # Errors
     /// The key may use no such provider.
@@ -90,7 +90,7 @@ impl ObjectAccount {
         Ok(targets.for_owner(caller.owner()))
     }
 
-    /// Returns a new object in this account.
+    /// Returns Tyr's record of an object, such as a file, that was just created in this provider account.
     pub(crate) fn object(
         &self,
         kind: ObjectKind,

@@ -139,7 +139,7 @@ async fn find(
     let cache = &call.services.cache;
     let key = cache_key::of_request(call, &request.model, request.ctx.guardrails.as_deref())?;
     cache.advance_to(call.live.cache_generation(None));
-    // Register before the lookup, so that a response which is being stored right now is not missed.
+    // Join identical requests before the lookup, so that a response being stored right now is not missed.
     let (fill, first) = CacheFill::begin(&call.services, key, directives.ttl);
     if let found @ Some(_) = cache.find(&key, directives.max_age) {
         return Ok(("hit", "tyr; hit", found));

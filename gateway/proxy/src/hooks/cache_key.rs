@@ -72,7 +72,7 @@ pub(super) fn of_request(
     ]))
 }
 
-/// Hashes the rules that matched, and the choices in an order that weights do not shuffle.
+/// Hashes the matched routing rules, and the candidate models in an order that weights do not shuffle.
 fn of_route(call: &CallContext, request: &ModelRequest) -> Result<Digest, ErrorReply> {
     let route = request.route.as_ref().ok_or_else(ErrorReply::internal)?;
     let facts = request.facts()?;
@@ -108,7 +108,7 @@ fn of_choice(
 ) -> Result<Digest, InvalidHeaderValue> {
     let destination = call.live.destination(choice.model);
     let provider = &destination.upstream.config;
-    // As if it were not translated, because a translation may act on the headers that it drops.
+    // Hash the headers of an untranslated request, because a translation may act on headers that it drops.
     let options = UpstreamHeaderOptions::new(provider, "", &call.live.users);
     let forwarded = headers::towards_provider(client, options)?.headers;
     let mut request = destination

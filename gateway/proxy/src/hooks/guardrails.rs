@@ -58,7 +58,7 @@ pub(super) async fn check_request(
     content::parse(session, request).await
 }
 
-/// Returns the body for the first choice that may receive it, and removes the choices before that one.
+/// Returns the checked body for the first model whose guardrails pass it, and drops the models before it.
 async fn check_choices(
     session: &mut ServerSession,
     request: &mut ProxyRequest,

@@ -24,7 +24,7 @@ use crate::settlement::guard::millis;
 use crate::state::request::ProxyRequest;
 use gateway_net::cors::CrossOrigin;
 
-/// Normalizes the head, and finds the origin and the route of the request.
+/// Normalizes the request head, assigns the request's ids and client address, and matches its path.
 pub(crate) fn read(session: &mut ServerSession, request: &mut ProxyRequest) {
     let ctx = &mut request.ctx;
     if ctx.services.readiness.is_draining() {

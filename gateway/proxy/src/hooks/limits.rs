@@ -38,7 +38,7 @@ use gateway_protocol::limit_headers;
 /// cached size of the conversation's last turn remembered.
 const LONG_PROMPT_PARTS: u64 = 16;
 
-/// Admits the request and opens its account.
+/// Reserves the request's usage on its limits, and opens the `RequestAccount` that will settle it.
 pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
     let route = request
         .model
@@ -108,7 +108,7 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
     Ok(Flow::Continue)
 }
 
-/// Admits the request without opening its account.
+/// Reserves the request's usage on its limits, without opening a `RequestAccount` to settle it.
 pub(super) async fn try_reserve(
     session: &mut ServerSession,
     request: &ProxyRequest,
@@ -132,7 +132,7 @@ fn profile_of(call: &CallContext, request: &ModelRequest, facts: &RequestFacts) 
     }
 }
 
-/// Returns the profile of the request with the `parameters` of each choice.
+/// Returns, for each model in `choices`, the request's profile after that model's `parameters` apply.
 async fn changed_profiles(
     call: &CallContext,
     request: &ModelRequest,
@@ -193,7 +193,7 @@ async fn admit(
     }
 }
 
-/// What a request needs of each of its upstream choices.
+/// The tokens and cost that a request is expected to need at each model that may serve it.
 struct Estimate<'a> {
     call: CallContext,
     request: &'a ModelRequest,
@@ -242,8 +242,8 @@ impl<'a> Estimate<'a> {
         Ok(estimate)
     }
 
-    /// Returns true if moving to another choice would lose a prompt cache: the request continues a
-    /// conversation, and its first choice is expected to have part of the prompt cached.
+    /// Returns true if moving to another model would lose a prompt cache: the request continues a
+    /// conversation, and its preferred model is expected to have part of the prompt cached.
     fn has_cache_to_lose(&self) -> bool {
         matches!(&self.candidates[..], [first, _, ..] if first.demand.cached.0 > 0)
             && self
@@ -278,7 +278,7 @@ impl<'a> Estimate<'a> {
         candidates
     }
 
-    /// The smallest output bound that every choice accepts. A translation raises a smaller one.
+    /// The smallest output bound that all candidate models accept. A translation raises a smaller one.
     fn least_of_choices(&self) -> u64 {
         let uses_responses = self.route.choices.iter().any(|choice| {
             let destination = self.call.live.destination(choice.model);
@@ -326,7 +326,7 @@ impl<'a> Estimate<'a> {
     }
 
     /// Reserves what the request needs. Lowers its output bound for limits with `on_tight: clamp`, but never
-    /// below what the provider accepts. If a budget still refuses, only the free choices are kept.
+    /// below what the provider accepts. If a budget still refuses, only the free models are kept.
     fn reserve(&mut self, state: &AdmissionState) -> Reserved {
         let (endpoint, body) = (self.call.endpoint, &self.request.body);
         let stated = self.facts.max_output_tokens;
@@ -371,8 +371,8 @@ impl<'a> Estimate<'a> {
         }
     }
 
-    /// Lowers the demands by the tokens that the conversation's last turn has left in the provider's
-    /// prompt cache, if that may make the request fit. Returns true if a demand has changed.
+    /// Lowers the estimated usage by the tokens that the conversation's last turn has left in the provider's
+    /// prompt cache, if that may make the request fit. Returns true if an estimate has changed.
     fn confirm_cache(&mut self, rejection: &Rejection) -> bool {
         let may_help = rejection.unit == Unit::Tokens
             && rejection.enforcement == policy::Enforcement::Eventual

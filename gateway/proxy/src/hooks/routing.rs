@@ -56,7 +56,7 @@ pub(super) fn route(
     };
     let endpoint = call.endpoint;
     let policy = &call.live.policy;
-    // Finding the conversation may need a hash of the prompt, so it is done only where it can matter.
+    // Identifying the conversation may hash the prompt, so do it only if rules or weights select the model.
     let may_select = !policy.rules().is_empty() || policy.is_weighted(&facts.model);
     let conversation = may_select.then(|| request.find_affinity(call)).flatten();
     let mut route = find_route(
@@ -87,7 +87,7 @@ pub(super) fn route(
         ApiOperation::Embeddings | ApiOperation::EmbedContent | ApiOperation::BatchEmbedContents
     ) && let Some(first) = route.choices.first()
     {
-        // Fail over only to the same model, because other vectors would corrupt the client's index.
+        // Fail over only to the same model: another model's vectors would corrupt the client's search index.
         let identity = &policy.model(first.model).identity;
         let why = "its embeddings cannot be compared with the first choice's";
         call.origin

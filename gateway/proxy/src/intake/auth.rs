@@ -118,7 +118,7 @@ const KEYS_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) struct CallerIdentity {
     pub key: Arc<VirtualKey>,
-    /// The key's name and generation, if earlier keys have had that name.
+    /// The key's name with a number that tells it from earlier keys of that name; `None` if there were none.
     pub qualified_name: Option<Arc<str>>,
     /// The hash of the secret that the client sent. After a rotation, it may be the old secret, which
     /// expires before the key.
@@ -131,7 +131,7 @@ pub(crate) struct CallerIdentity {
     pub user_scope: Option<Arc<Scope>>,
     /// The tags of the request, merged with the tags of its key and team.
     pub tags: Tags,
-    /// `None` if the key has no guardrails, cache or content log.
+    /// The key's settings for guardrails, the cache and the content log; `None` if it uses none of them.
     pub content: Option<Arc<policy::ContentSettings>>,
 }
 

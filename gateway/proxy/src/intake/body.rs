@@ -73,7 +73,7 @@ pub(crate) async fn read(
     Ok(body)
 }
 
-/// Refuses a body with more values than may be parsed.
+/// Refuses a body with more JSON values than `server.max_json_values` allows.
 pub(crate) fn check_values(body: &[u8], bounds: &RequestBounds) -> Result<(), ErrorReply> {
     let limit = bounds.max_json_values;
     if !json_size::has_more_values(body, limit) {
@@ -198,7 +198,7 @@ async fn decode(
     };
     // Always decode on another thread, because a few compressed bytes can expand to `max_body`.
     let decode = move || coding.decode_while(&raw, limit, |bytes| held.add(bytes));
-    // Boxed: most requests are not compressed.
+    // Boxed, so that the futures of uncompressed requests stay small.
     let decoded = Box::pin(decoders.run(decode)).await;
     decoded.map_err(|error| {
         let reason = match error {

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::state::timeline::Timeline;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// A longer time without a heartbeat is a freeze.
+/// After a longer gap between heartbeats, the process counts as having been suspended (frozen).
 const MAX_GAP_MS: u64 = 1_000;
 /// How long requests wait for the store after a freeze, before the node serves what it knows.
 const MAX_WAIT_MS: u64 = 3_000;
@@ -27,7 +27,7 @@ const WAIT_STEP: Duration = Duration::from_millis(5);
 /// The value of `resumed_ms` while the node has missed nothing.
 const CAUGHT_UP: u64 = 0;
 
-/// Tracks whether the node has read the store since its last freeze.
+/// Tracks whether the node has read the store since its process was last suspended (frozen).
 #[derive(Debug)]
 pub struct FreezeDetector {
     /// The instant from which `heartbeat_ms` and `resumed_ms` count.

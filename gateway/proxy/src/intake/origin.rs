@@ -34,7 +34,7 @@ pub(crate) struct Origin {
     pub pinned: Option<Arc<PinnedRequest>>,
 }
 
-/// A request of a model test. It keeps its caller and its configuration, and has only one choice.
+/// A request that tests one model. It keeps its caller and its configuration, and goes to no other model.
 #[derive(Debug)]
 pub(crate) struct PinnedRequest {
     pub model: ModelId,
@@ -74,13 +74,13 @@ impl Origin {
         }
     }
 
-    /// Notes why a choice gets no attempt now. `why` must not quote the request.
+    /// Records why `model` is skipped for this request. `why` must not quote the request.
     pub(crate) fn skip_choice(&self, policy: &Snapshot, model: ModelId, why: &str) {
         let choice = choice_name(policy, model);
         self.routing.skip(&self.request_id, choice, why);
     }
 
-    /// Applies a filter to the choices, and notes those that it removes.
+    /// Applies a filter to the models that may serve the request, and records `why` for each that it removes.
     pub(crate) fn filter_choices<T>(
         &self,
         policy: &Snapshot,
@@ -99,7 +99,7 @@ impl Origin {
         result
     }
 
-    /// The origin of a further call of this request, which has its own usage record and span.
+    /// Returns a copy for a further call within this request, with its own usage record id and trace span.
     pub(crate) fn next(&self, services: &Services) -> Self {
         Origin {
             record_id: new_record_id(services, services.clock.now()),

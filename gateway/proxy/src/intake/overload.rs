@@ -75,7 +75,7 @@ fn reason(running: u64, memory: u64, bounds: &RequestBounds) -> Option<&'static 
     }
 }
 
-/// Returns true if the accept loop must wait for the next cycle. `open` is the node's number of connections.
+/// Returns true if accepting must wait for the next cycle of the event loop. The node has `open` connections.
 ///
 /// An overloaded thread replaces only one closed connection per cycle. Clients that time out connect again,
 /// and accepting all of them would leave no time for requests. They wait in the kernel's backlog instead.
@@ -149,7 +149,7 @@ fn refusal(message: &'static str) -> ErrorReply {
 struct ThreadQueue(Arc<Mutex<AdmissionQueue<oneshot::Sender<Verdict>>>>);
 
 impl ThreadQueue {
-    /// Adds a request, and returns its verdict to wait for.
+    /// Queues a request, and returns a channel that will say whether the thread serves or refuses it.
     fn enter(&self, max_delay: Duration) -> oneshot::Receiver<Verdict> {
         let mut queue = self.0.lock();
         if queue.is_empty() {
@@ -160,7 +160,7 @@ impl ThreadQueue {
         verdict
     }
 
-    /// Ends cycles until no request waits.
+    /// Lets the queue decide on waiting requests once per turn of the event loop, until none is left.
     async fn run_cycles(self) {
         loop {
             // Resumes after Tokio has polled the sockets and run the tasks that were ready.

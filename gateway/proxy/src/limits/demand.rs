@@ -35,7 +35,6 @@ pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
 /// What is known of a request before it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RequestProfile {
-    /// The requested endpoint.
     pub endpoint: ApiOperation,
     /// The size of the prompt in bytes, from which its tokens are estimated (`RequestFacts::prompt_bytes`).
     pub prompt_bytes: u64,
@@ -59,7 +58,7 @@ pub(crate) struct RequestProfile {
     pub vertex_terms: Option<Box<PriceTerms>>,
     /// The requested images, seconds, characters and searches. Audio given by URL counts as 0 seconds.
     pub units: Usage,
-    /// A separate profile for each choice. Empty unless a choice has `parameters` that change the request.
+    /// A profile for each model that may serve the request. Empty unless a model's `parameters` change it.
     pub by_model: Vec<(ModelId, RequestProfile)>,
 }
 
@@ -97,7 +96,7 @@ impl RequestProfile {
         }
     }
 
-    /// Switches to the profile for `model` in `by_model`, but keeps the clamp and the token count.
+    /// Switches to the profile for `model` in `by_model`, but keeps the lowered bounds and the token count.
     pub(crate) fn select(&mut self, model: ModelId) {
         if let Some((_, own)) = self.by_model.iter().find(|(id, _)| *id == model) {
             let own = own.clone();
@@ -157,7 +156,7 @@ impl RequestProfile {
         model.quota.reserved(usage, self.quota_bound(model))
     }
 
-    /// Calls [`Clamp::lower`] with the bound of this request.
+    /// Lowers the output bound to what the refusing limit has left. Returns false if the refusal stands.
     pub(crate) fn clamp_output(&mut self, rejection: &Rejection, least: u64) -> bool {
         let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
         let requested = self
@@ -176,7 +175,7 @@ impl RequestProfile {
             .min(predicted.map_or(COLD_OUTPUT, |it| it.likely))
     }
 
-    /// The worst case of one response on eventual limits, in tokens.
+    /// Returns the most output tokens that limits with `eventual` enforcement assume for one response.
     pub(crate) fn worst_output(&self, model: &Model, predicted: Option<OutputPrediction>) -> u64 {
         let most = self.most_output(model);
         if self.max_output_tokens.is_some() {
@@ -214,7 +213,7 @@ impl RequestProfile {
         }
     }
 
-    /// What the request may need of one model.
+    /// Estimates the tokens and the cost that the request needs if `model` serves it.
     pub(crate) fn demand(
         &self,
         model: &Model,
@@ -327,7 +326,7 @@ impl RequestProfile {
         }
     }
 
-    /// Returns the demand for `worst` output tokens on eventual limits, and `most` on strict ones.
+    /// Returns the worst-case tokens and cost: eventual limits assume `worst` output tokens, strict `most`.
     pub(crate) fn most_demand(
         &self,
         quota: Quota,
@@ -346,7 +345,7 @@ impl RequestProfile {
         }
     }
 
-    /// The rates of the requested tier. A provider may ignore `flex`, and bill the standard tier.
+    /// Returns the requested tier's rates, but the standard ones for `flex`, which a provider may ignore.
     fn rates_without_flex(&self, price: &Price, prompt: Tokens) -> Rates {
         let mut terms = self.terms.as_terms();
         terms.tier = terms.tier.filter(|tier| *tier != "flex");
@@ -390,7 +389,7 @@ pub(crate) fn cache_user<'a>(
     (team, &*snapshot.provider(model.provider).name, &*model.name)
 }
 
-/// Estimates the demand of a request with `key` at one model, including its likely cache hits.
+/// Estimates the tokens and cost of a request with `key` at one model, including its likely cache hits.
 pub(crate) fn candidate(
     snapshot: &Snapshot,
     predictor: &UsagePredictor,

@@ -13,7 +13,7 @@ use crate::reply::error_reply::ErrorReply;
 /// The longest prompt of a model without `max_input_tokens`, in tokens.
 const DEFAULT_MAX_INPUT: u64 = 1_000_000;
 
-/// Refuses to continue a thread if the longest prompt that a model takes may not fit a strict limit.
+/// Refuses to continue a conversation stored at Anthropic if the longest prompt may not fit a strict limit.
 pub(crate) fn check_room(
     policy: &Snapshot,
     caller: &CallerIdentity,
@@ -46,7 +46,7 @@ pub(crate) fn check_room(
     }
 }
 
-/// Returns the refusal of a thread. It makes Anthropic's SDKs repeat the request with all messages.
+/// Returns the refusal to continue a stored conversation. Anthropic's SDKs then resend all its messages.
 pub(crate) fn refusal(when: &str) -> ErrorReply {
     let text = format!("a thread cannot be continued {when}: send all messages");
     ErrorReply::invalid(text).param(Some(anthropic::THREAD))

@@ -193,7 +193,7 @@ fn shown_choices(
         .collect()
 }
 
-/// The node's region, if it affects the order of choices.
+/// Returns the node's region, if it affects the order in which models are tried.
 fn region(policy: &Snapshot) -> Option<String> {
     let region = policy.region().filter(|_| policy.is_regional());
     region.map(|region| region.as_ref().to_owned())
@@ -427,7 +427,7 @@ fn shown_limits(limits: &[LimitCheck], is_visible: LimitVisibility<'_>) -> Vec<E
         .collect()
 }
 
-/// Returns the caller's share of each fair limit. A reader sees that share even if the limit is hidden.
+/// Returns the caller's share of each limit with fair shares. It is shown even if the limit is hidden.
 fn own_shares(
     policy: &Snapshot,
     key: &VirtualKey,

@@ -6,7 +6,7 @@
 use gateway_config::{MemoryGrant, NoMemory};
 use gateway_embeddings::{Part, PartReader};
 
-/// The parts of one request, and the vectors that have arrived.
+/// The provider requests (parts) into which an embedding request was split, and the vectors received so far.
 pub(crate) struct EmbeddingParts {
     pub requests: Vec<Part>,
     pub reader: PartReader,
@@ -29,8 +29,8 @@ impl EmbeddingParts {
         }
     }
 
-    /// Reserves the likely memory before anything is sent, so that a refusal costs nothing. The model
-    /// may have fewer dimensions than assumed, so half of the node's memory is enough to begin.
+    /// Reserves the likely memory before anything is sent, so that a refusal costs nothing. It reserves at
+    /// most half of `max_memory`, because the model may have fewer dimensions than assumed.
     pub(crate) fn reserve_estimate(
         &mut self,
         in_flight: usize,

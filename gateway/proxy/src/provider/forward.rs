@@ -59,7 +59,7 @@ async fn send(
     let endpoint = account.request.profile.endpoint;
     account.shows_attempts = request.headers.contains_key(ATTEMPTS_HEADER);
     let mut query = request.query.clone();
-    // The handshake of a session has filtered its query already.
+    // The query of a realtime session was already filtered when its handshake was read.
     if endpoint != ApiOperation::Realtime {
         query = query.as_deref().and_then(auth::upstream_query);
     }

@@ -52,7 +52,7 @@ pub(crate) struct UpstreamPlan {
     pub choices: Vec<Choice>,
     /// The index of the first choice whose limits have room.
     pub first: usize,
-    /// The output bounds that limits have set.
+    /// The lower output bounds that limits with `on_tight: clamp` have imposed.
     pub clamp: Clamp,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct ProviderRequest {
     /// The service tier, if it goes into Vertex AI's header.
     pub(crate) vertex_tier: Option<&'static str>,
     pub(crate) body: Bytes,
-    /// Set if a strict limit has changed the output bound in `body`.
+    /// The body before a strict limit changed its output bound, in case the provider refuses that change.
     pub(crate) unbounded: Option<Box<UnboundedBody>>,
     /// The parameters and beta flags that are left out because the provider has refused them.
     pub(crate) omitted: Omissions,
@@ -262,7 +262,7 @@ impl ProviderRequest {
 }
 
 impl OutgoingRequest<'_> {
-    /// The endpoint at which a provider serves this request, or the conversation that it counts.
+    /// Returns the API in which the provider serves this request or, for a token count, the counted request.
     fn provider_endpoint(&self, destination: Destination<'_>) -> ApiOperation {
         provider_endpoint(self.endpoint.counted(), self.body, destination)
     }

@@ -33,7 +33,7 @@ const WAIT_FOR_RESERVATIONS: Duration = Duration::from_secs(1);
 const JITTER_FROM: Duration = Duration::from_secs(5);
 const JITTER_MAX: Duration = Duration::from_secs(2);
 
-/// Retry delay for a request that was shed.
+/// The `retry-after` for a request that was refused because the node is overloaded.
 pub(crate) const SHED_RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
@@ -165,8 +165,8 @@ impl ErrorReply {
             status: budget_status.filter(|_| reason == ErrorReason::BudgetSpent),
             ..ErrorReply::new(reason, rejection.to_string())
         };
-        // An eventual rate limit keeps the wait of its window. Under steady load, new requests take
-        // whatever ending ones release, so SDKs would use up their retries on a shorter wait.
+        // A rate limit with `eventual` enforcement keeps its window's `retry-after`. Under steady load, new
+        // requests take whatever ending ones release, so SDKs would use up their retries on a shorter wait.
         let is_estimate = !budget && rejection.enforcement == Enforcement::Eventual;
         if rejection.is_due_to_reservations() && (!is_estimate || wait > WAIT_MAX) {
             reply.retry_after = Some(WAIT_FOR_RESERVATIONS);

@@ -15,7 +15,7 @@ use crate::settlement::guard::RequestGuard;
 use crate::state::request::ProxyRequest;
 use crate::state::request_error::{Flow, RequestError};
 
-/// Handles the result of a phase. Returns an error if the connection must be closed.
+/// Sends the error reply if a phase of a request failed or panicked. Fails if the connection must be closed.
 pub(crate) async fn conclude(
     session: &mut ServerSession,
     request: &mut ProxyRequest,

@@ -60,7 +60,7 @@ impl Body<'_> {
         Output::read(items, is_json).filter(|_| items.is_list())
     }
 
-    /// Returns true if JSON was requested.
+    /// Returns true if the response's `text.format` shows that the request asked for JSON output.
     pub(super) fn is_json(self) -> bool {
         self.0
             .at("text")

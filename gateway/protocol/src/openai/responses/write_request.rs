@@ -170,8 +170,8 @@ pub fn write_chat_request(
     // organizations.
     request.reasoning.is_shown = false;
     let mut body = write_request(&request, target, notes)?;
-    // `prompt_cache_options` is not copied: breakpoints are not translated, so its explicit mode would cache
-    // nothing.
+    // `prompt_cache_options` is not copied. Its explicit mode caches only up to breakpoints marked in the
+    // prompt, and those are not translated.
     for name in ["prompt_cache_key", "prompt_cache_retention"] {
         if let Some(value) = json_view::field(chat, name.as_bytes()) {
             let field = format!(r#","{name}":{}"#, String::from_utf8_lossy(value));

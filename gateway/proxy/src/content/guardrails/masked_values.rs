@@ -69,7 +69,7 @@ fn placeholder_refusal(guardrail: &Guardrail, tool: &str, remedy: &str) -> Error
 }
 
 impl Guardrails {
-    /// Returns true if the current destination gets placeholders that can be restored.
+    /// Returns true if a guardrail with `restore` applies to the request's current destination.
     pub(crate) fn restores(&self) -> bool {
         self.restoring().next().is_some()
     }
@@ -79,7 +79,7 @@ impl Guardrails {
         self.restores() || !self.irreversible().is_empty()
     }
 
-    /// Returns the tables of the guardrails without `restore` that have masked something.
+    /// Returns the values masked by guardrails without `restore`, whose placeholders are never replaced.
     fn irreversible(&self) -> Vec<MaskedValues> {
         let mut kept = Vec::from_iter(self.masked_values.lock().iter().map(|(it, _)| it.clone()));
         kept.retain(|values| !values.guardrail.restore && self.applies(&values.guardrail));
@@ -116,8 +116,8 @@ impl Guardrails {
         Ok(())
     }
 
-    /// Returns the values for a response of the current destination. A guardrail has several tables
-    /// after a failover, and an empty one if the request has no body.
+    /// Returns the masked values that apply to a response from the current destination. A guardrail has
+    /// several sets of values after a failover, and an empty set if the request has no body.
     pub(crate) fn masked_values(&self) -> Vec<MaskedValues> {
         let mut all = self.irreversible();
         for guardrail in self.restoring() {

@@ -36,7 +36,7 @@ const CONCURRENCY: usize = 8;
 
 static READERS: Offload = Offload::new();
 
-/// Caches, for each entry that an external guardrail has passed, the changes that it made to the entry.
+/// Caches an external guardrail's changes to each text, message, tool or tool call that it has passed.
 #[derive(Debug)]
 pub struct VerdictCache(Cache<Digest, Arc<[Change]>>);
 
@@ -76,7 +76,7 @@ pub(super) enum Intervention {
 }
 
 impl ExternalCheck<'_> {
-    /// Checks a body and applies the service's changes. Its placeholders go into `irreversible`.
+    /// Has the external service check a body, and applies its changes. Placeholders go into `irreversible`.
     pub(super) async fn run(
         &self,
         body: &mut Body,
@@ -164,7 +164,7 @@ impl ExternalCheck<'_> {
         READERS.run_if_large(size, read).await
     }
 
-    /// Fills in the verdicts of the entries. Returns the reason if the service blocks any.
+    /// Gets a verdict on each submitted item, from the cache or the service. Returns the reason for a block.
     async fn collect_verdicts(
         &self,
         submission: &mut Submission,

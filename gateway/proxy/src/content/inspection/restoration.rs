@@ -20,7 +20,7 @@ use crate::state::offload::Offload;
 
 static RESTORERS: Offload = Offload::new();
 
-/// Restores one body or stream, and reports the outcomes when it is dropped.
+/// Puts masked values back in place of their placeholders in one body or stream. Reports outcomes on drop.
 #[derive(Debug)]
 pub(crate) struct Restoration {
     owner: Arc<Guardrails>,
@@ -112,7 +112,7 @@ impl Restoration {
         }
     }
 
-    /// Takes the next bytes, and returns those that are ready.
+    /// Takes the next bytes of the response, and returns those that can be sent, with their values restored.
     pub(crate) fn push(&mut self, bytes: Bytes, is_last: bool) -> Result<Bytes, ErrorReply> {
         if !self.held.add(bytes.len()) {
             return Err(held_bytes::refusal());

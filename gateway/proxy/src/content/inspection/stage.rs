@@ -158,7 +158,7 @@ impl Stage {
         Ok(released)
     }
 
-    /// Writes the placeholders of a guardrail with `restore`, and keeps the values of a request.
+    /// Masks values for a guardrail with `restore`. A request's values are kept, to restore its response.
     async fn mask_reversibly(
         &self,
         mut masker: Masker,

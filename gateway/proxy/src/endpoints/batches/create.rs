@@ -168,8 +168,8 @@ fn authorize(
     Ok(())
 }
 
-/// Reserves the request that creates the batch in `guard`. Returns a second reservation for the
-/// estimated cost, which stays until the batch has ended.
+/// Admits the request that creates the batch, and puts its reservation into `guard`. Returns a second
+/// reservation for the batch's estimated cost, which stays until the batch has ended.
 async fn admit(
     mut call: CallContext,
     guard: &mut RequestGuard,
@@ -191,8 +191,8 @@ async fn admit(
         };
         let reserved = reserve(Demand::default()).and_then(|request| {
             let mut cost = reserve(estimate.demand())?;
-            // Collect the shadow refusals: budgets apply to the batch's cost, and other limits to the
-            // creating request.
+            // Collect what shadow limits, which only count, would have refused. Budgets apply to the batch's
+            // cost, and other limits to the creating request.
             cost.shadowed.retain(|it| it.unit == Unit::Usd);
             cost.shadowed.extend(
                 request

@@ -17,7 +17,7 @@ use gateway_net::encoding::Coding;
 /// The maximum size of a response, in bytes. A batch may list an error for each of its requests.
 const DOCUMENT_MAX: usize = 16 * 1024 * 1024;
 
-/// Sends a request to one of the targets and reads the response, which may be an error for the client.
+/// Sends a client's request to the provider and reads the whole response, which may be an error to pass on.
 pub(super) async fn exchange(
     ctx: &RequestContext,
     targets: &SideTargets,
@@ -76,7 +76,7 @@ pub(crate) async fn read_whole(
     }
 }
 
-/// Sends the response to the client.
+/// Sends a provider's response, which has been read completely, to the client.
 pub(super) async fn reply(
     session: &mut ServerSession,
     ctx: &RequestContext,

@@ -18,7 +18,7 @@ use crate::state::services::Services;
 /// The timeout for fetching a file's description from its provider.
 const DESCRIPTION_WAIT: Duration = Duration::from_secs(5);
 
-/// How long a file keeps its owner after it has expired. The provider may remove it later.
+/// How long Tyr remembers the owner of an expired file, because the provider may remove the file late.
 const OWNED_AFTER_EXPIRY: Duration = Duration::from_secs(86_400);
 
 /// The text of `StoredObject::body` for a file. Part of the store's format: add fields with a
@@ -27,7 +27,7 @@ const OWNED_AFTER_EXPIRY: Duration = Duration::from_secs(86_400);
 pub(super) struct StoredFile {
     /// The file object as the provider returned it.
     pub(super) file: Box<RawValue>,
-    /// For a batch input file: the estimated demand of a batch that runs its requests.
+    /// For a batch input file: the estimated usage and cost of a batch that runs its requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) batch: Option<BatchEstimate>,
 }

@@ -32,7 +32,7 @@ use crate::state::offload::Offload;
 /// The maximum number of distinct models in a batch. It bounds the names that the store keeps.
 const MODELS_MAX: usize = 32;
 
-/// Plans a batch. It owns all its inputs, so that a large batch can be planned on another thread.
+/// Picks a batch's provider and models, and estimates its cost. Owns its inputs, to run on another thread.
 pub(super) struct Planner {
     call: CallContext,
     headers: HeaderMap,
@@ -161,7 +161,7 @@ impl Planner {
         checks
     }
 
-    /// Like `choose`, but takes free models if a budget has no room for the preferred ones.
+    /// Picks a batch's provider and models, and takes free models if the preferred ones exceed a budget.
     fn choose_within_budget(
         &self,
         requests: &BatchRequests,
@@ -185,7 +185,7 @@ impl Planner {
         Some(if fits { preferred } else { free })
     }
 
-    /// Like `choose`, but skips the choices for which a budget that names `models` has no room.
+    /// Picks a batch's provider and models, skipping each model whose model-specific budget has no room.
     fn choose_within_model_budgets(
         &self,
         requests: &BatchRequests,
@@ -280,8 +280,8 @@ impl Planner {
         Ok(routed.choices)
     }
 
-    /// Finds the first provider that has a model for each of `routes`, and one credential for all these
-    /// models. Returns its targets and the models.
+    /// Finds the first provider with a model from each list in `routes`, and one credential for them all.
+    /// Returns where to send the batch, and the models.
     fn choose(&self, routes: &[Vec<Choice>]) -> Option<(SideTargets, Vec<ModelId>)> {
         let policy = &self.call.live.policy;
         let provider_of = |choice: &Choice| policy.model(choice.model).provider;

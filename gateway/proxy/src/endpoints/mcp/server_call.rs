@@ -29,7 +29,7 @@ use crate::state::context::CallContext;
 /// The maximum size, in bytes, of arguments or of a result in traces and the content log.
 const CONTENT_MAX: usize = 256 * 1024;
 
-/// An admitted call.
+/// A call to an MCP server that the limits have admitted. It is charged even if it is dropped unfinished.
 #[derive(Debug)]
 pub(super) struct ServerCall {
     pub(super) guard: RequestGuard,
@@ -38,14 +38,14 @@ pub(super) struct ServerCall {
     server: Arc<str>,
     /// The name of the tool or, for a request that calls no tool, its MCP method.
     name: String,
-    /// All guardrails of the caller, even those that trust the tool.
+    /// All guardrails of the caller, even those that let this tool see unmasked values.
     guardrails: Vec<Arc<str>>,
     price: NanoUsd,
     began: Duration,
     arguments: Option<Bytes>,
 }
 
-/// How a call ended.
+/// How a call to an MCP server ended, as far as its settlement needs to know.
 #[derive(Clone, Copy, Debug)]
 struct CallEnd {
     end: EndReason,

@@ -8,7 +8,7 @@ use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::settlement::object_owners::{is_shared, owner};
 use crate::state::context::RequestContext;
 
-/// Fails if a named object has another owner. An unknown object passes, because it may predate Tyr's records.
+/// Fails if a stored object in `named` has another owner. Unknown ones pass: they may predate Tyr's records.
 pub(super) async fn check(ctx: &RequestContext, named: &[Reference]) -> Result<(), ErrorReply> {
     let caller = ctx.caller()?;
     for of_kind in named.chunk_by(|one, other| one.kind == other.kind) {

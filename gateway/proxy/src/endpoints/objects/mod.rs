@@ -90,7 +90,7 @@ impl<B> ObjectResponse<B> {
     }
 }
 
-/// Serves a request about an object.
+/// Serves a request about an object that a provider stores, such as a response or a file.
 pub(crate) async fn serve(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
@@ -112,7 +112,7 @@ pub(crate) async fn serve(
     let client = ClientHead::of(session);
     let pending = object.as_ref().filter(|object| object.job.is_some());
     if let (ObjectEffect::Delete, Some(object)) = (request.effect, pending) {
-        // Poll the pending job first, because its cost cannot be read after the object is deleted.
+        // Poll unfinished background work first, because its cost cannot be read after the deletion.
         until_disconnect(session, jobs::poll_now(&ctx.services, object)).await?;
     }
     let sending = send(ctx, &targets, &client, request, body);
@@ -164,7 +164,7 @@ pub(crate) async fn serve(
     relay::relay(session, ctx, response, &account, meter, on_whole).await
 }
 
-/// Returns the caller's object.
+/// Returns Tyr's record of the provider-stored object with this id, if it belongs to `owner`.
 ///
 /// # Errors
 /// The caller has no object with this id, or the store does not respond.
@@ -194,7 +194,7 @@ pub(crate) fn store_error(error: LookupError) -> ErrorReply {
     }
 }
 
-/// Sends a client's request to one of the targets.
+/// Sends a client's request about a stored object to the provider, after the guardrails have checked it.
 pub(crate) async fn send(
     ctx: &RequestContext,
     targets: &SideTargets,
@@ -218,7 +218,7 @@ pub(crate) async fn send(
             &request.path,
         )
     };
-    // Unless another step follows, the rest of the request relays the response.
+    // Count the time from here on, including the relaying of the response, as the provider's time.
     ctx.origin.timeline.enter(cluster_store::Phase::Provider);
     let sent = call
         .send()

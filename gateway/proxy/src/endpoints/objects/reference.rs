@@ -12,7 +12,7 @@ use crate::endpoints::object_directory::FoundObject;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 use crate::state::context::RequestContext;
 
-/// The field that names an earlier response only to compare prompts. It pins no account.
+/// The field that names an earlier response only to compare prompts. It does not restrict the routing.
 const COMPARED: &str = "prompt_cache_options";
 
 /// A stored object that pins a request to the provider account that has it.
@@ -80,7 +80,7 @@ pub(crate) async fn holder(
 }
 
 impl ObjectHolder {
-    /// Keeps only choices at the account that has the object.
+    /// Keeps only the models of the provider that stores the object, and pins them to its credential.
     ///
     /// # Errors
     /// No choice is left, because that account does not serve the model.

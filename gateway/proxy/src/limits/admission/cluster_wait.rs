@@ -18,12 +18,12 @@ use tokio::time::Instant;
 use crate::state::services::Services;
 use crate::state::timeline::Timeline;
 
-/// The state of one admission's waits for leases and claims. Drop it right after the reservation, because
-/// it withholds leases and claimed amounts from other nodes.
+/// The state of a request's waits for the cluster to grant parts of limits, as leases or claims. Drop it
+/// right after the reservation, because it withholds the granted amounts from other nodes.
 pub(crate) struct ClusterWait<'a> {
     services: &'a Services,
     pub(super) state: AdmissionState,
-    /// The leases that earlier rejections have lacked. The next attempt to reserve needs them too.
+    /// The parts of strict limits that earlier attempts to reserve had to lease. The next one needs them too.
     lease_needs: Vec<LeaseNeed>,
     lease_ticket: Option<LeaseTicket<'a>>,
     lease_deadline: Option<Instant>,
@@ -50,8 +50,8 @@ impl<'a> ClusterWait<'a> {
         self.state.stays_with_cache = stays_with_cache;
     }
 
-    /// Waits for what a rejection lacks, and returns true if the request should try again.
-    /// Otherwise the rejection is final, and a later attempt begins afresh.
+    /// Waits for the cluster to grant the part of a limit that the request lacks. Returns true if the request
+    /// should try again. Otherwise the rejection is final, and a later attempt begins afresh.
     pub(crate) async fn wait(&mut self, rejection: &mut Rejection, timeline: &Timeline) -> bool {
         self.claim_ticket = None;
         if let Some(needs) = self.state.claims.next_claim(rejection) {

@@ -19,7 +19,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::state::context::CallContext;
 use crate::state::services::Services;
 
-/// How long a request waits for the account that has its prompt cached, before it tries other choices.
+/// How long a request waits for the provider account that has its prompt cached, before it fails over.
 const MAX_WAIT_FOR_CACHE: Duration = Duration::from_secs(5);
 
 /// The result of one attempt to reserve.
@@ -56,8 +56,8 @@ impl<'a> Admission<'a> {
         &self.cluster.state
     }
 
-    /// Lets the call wait briefly for its first choice, which has its prompt cached, if only reservations
-    /// of running requests fill that choice's limit.
+    /// Lets the call wait briefly for its preferred model, which has its prompt cached, if only reservations
+    /// of running requests fill that model's limit.
     pub(crate) fn stay_with_cache(&mut self) {
         self.cluster.state.stays_with_cache = true;
     }
@@ -77,7 +77,7 @@ impl<'a> Admission<'a> {
         tracing::debug!(request_id = %call.origin.request_id, limit = %rejection.limit_label(),
             "a limit has no room for the request now");
         if self.cluster.wait(rejection, &call.origin.timeline).await {
-            // The wait for a lease or claim has ended, so the caller tries to reserve again.
+            // The wait for the cluster to grant part of a limit has ended, so the caller reserves again.
         } else if rejection.has_other_choices {
             let moves_at = *self.moves_at.get_or_insert(began + MAX_WAIT_FOR_CACHE);
             let waited = self.waiter.wait(call, rejection).await;

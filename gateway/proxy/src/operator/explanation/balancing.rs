@@ -12,7 +12,7 @@ use crate::routing::affinity::hash_of;
 const BY_CONVERSATION: &str = "this conversation's hash selects it by weight, on every node";
 const BY_CHANCE: &str = "it was drawn by weight; a conversation would keep one by its hash";
 
-/// Returns the hash of the conversation, if the question has a session header.
+/// Returns the hash that identifies the conversation, if the explained request has a session header.
 pub(crate) fn conversation(live: &LiveConfig, question: &ExplainRequest) -> Option<u64> {
     let mut names = live
         .upstreams

@@ -82,8 +82,8 @@ pub(crate) fn changes(live: &LiveConfig, model: ModelId, endpoint: ApiOperation)
         .collect()
 }
 
-/// Returns the request's profile after the `parameters` of each choice. An explanation has no body, so the
-/// rules are applied to a synthetic chat request.
+/// Returns the request's profile at each model, after that model's `parameters` apply. An explanation has no
+/// body, so they are applied to a synthetic chat request.
 pub(crate) fn changed_profiles(
     live: &LiveConfig,
     profile: &RequestProfile,

@@ -59,8 +59,8 @@ impl UsableCredentials {
     }
 }
 
-/// Records the rate-limit headers of a response for its credential, and for the fair limits that
-/// cover `shared`.
+/// Records the rate-limit headers of a response for its credential. If `shared` is set, the limits with fair
+/// shares that cover its model, endpoint and credential learn them too.
 pub(super) fn record_quota<B>(
     ctx: &RequestContext,
     active: &ActiveRequest,

@@ -34,7 +34,7 @@ use crate::state::context::RequestContext;
 use crate::state::offload::Offload;
 use crate::state::request_error::RequestError;
 
-/// The most parts of one request that are in flight.
+/// The most provider requests in flight at once for one embedding request that was split into parts.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// The maximum size of a response per text, in bytes. Google needs about 70 KB for 3,072 dimensions.
@@ -43,7 +43,7 @@ const VECTOR_BYTES_MAX: usize = 256 * 1024;
 /// Converts large embedding responses outside the threads that serve requests.
 pub(crate) static CONVERTERS: Offload = Offload::new();
 
-/// Sends the parts of one attempt.
+/// Sends the provider requests (parts) into which an embedding request was split, for one attempt.
 pub(super) struct PartSender<'a> {
     pub ctx: &'a RequestContext,
     pub choice: &'a ChoiceTarget<'a>,

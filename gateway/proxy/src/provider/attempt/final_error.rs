@@ -57,7 +57,7 @@ pub(crate) async fn final_response(
     } = last;
     let outcome = failure.outcome();
     account.set_final_outcome(outcome);
-    // Point the guardrails back at the failed provider, because a later choice may have been checked.
+    // Point the guardrails back at the failed provider. They may have been set for a later, skipped one.
     if let Some(guardrails) = &ctx.guardrails {
         guardrails.set_destination(&upstream.config.name);
     }

@@ -53,7 +53,7 @@ use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
 use crate::state::request_error::{RequestError, until_disconnect};
 
-/// An upstream choice to try.
+/// One model that may serve the request (a choice), with the settings for all attempts at it.
 struct ChoiceTarget<'a> {
     choice: &'a Choice,
     upstream: &'a Arc<Upstream>,
@@ -136,8 +136,8 @@ pub(crate) async fn send_with_failover(
             has_alternative: !queue.is_empty(),
             outlasts_timeout: has_fallback
                 || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey),
-            // Begin early only if all remaining choices are self-hosted. An early 200 would hide a hosted
-            // provider's error status.
+            // Start the client's stream before the response only if all remaining models are self-hosted. An
+            // early 200 would hide a hosted provider's error status.
             may_begin_early: may_begin_early && queue.indexes().chain([index]).all(is_own),
             progress: SendProgress::for_model(model_of(index).upstream_name.clone()),
         };
@@ -209,7 +209,7 @@ fn is_untried(failure: &AttemptError) -> bool {
     )
 }
 
-/// Makes all attempts at one choice. After a success, `omitted` has the parameters that were left out.
+/// Makes all attempts at one model. After a success, `omitted` has the parameters that were left out.
 async fn try_choice(
     session: &mut ServerSession,
     ctx: &mut RequestContext,
@@ -283,7 +283,7 @@ async fn try_choice(
         };
         let delay = match attempt {
             0 => Some(Duration::ZERO),
-            // The failed attempt may forbid a repeat at its target, for example after output.
+            // A failure, such as one after output, may forbid reusing its endpoint and credential.
             _ if !next.is_new && !account.outcome().may_repeat => None,
             _ => last.retry_delay(&upstream.config.retries, attempt, &next),
         };
@@ -352,7 +352,7 @@ async fn try_target(
     }
 }
 
-/// Waits, unless the client disconnects first.
+/// Waits for `delay` before a retry. Fails if the client disconnects first.
 async fn back_off(
     session: &mut ServerSession,
     ctx: &RequestContext,

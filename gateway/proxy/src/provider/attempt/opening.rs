@@ -329,8 +329,8 @@ impl Reader<'_> {
 
 const NO_API: AttemptError = AttemptError::Invalid("it is empty or a web page; check `base_url`");
 
-/// Returns the failure that an ending shows. Bad model output is no failure here, because the client's
-/// protocol can report it.
+/// Returns the failure that the end of a response shows. Unparsable model output is no failure here, because
+/// the client's protocol can report it.
 fn failure_of(ending: Ending<'_>, source: ErrorSource<'_>) -> Result<(), AttemptError> {
     match AttemptError::of_ending(ending, source) {
         None | Some(AttemptError::BadOutput(_)) => Ok(()),

@@ -53,7 +53,7 @@ fn served(
     }
 }
 
-/// Makes one attempt.
+/// Sends the request once, to the endpoint and with the credential that `plan` names.
 pub(super) async fn send_once(
     session: &mut ServerSession,
     ctx: &RequestContext,
@@ -112,8 +112,8 @@ pub(super) async fn send_once(
                 {
                     ctx.origin.timeline.assign(Phase::Node, arrived);
                 }
-                // Fair limits ignore the quota headers for a client's own credential and for token counts,
-                // which have other quotas.
+                // Limits with fair shares ignore the rate-limit headers for a client's own credential and for
+                // token counts, which have other quotas at the provider.
                 let is_shared = has_own_credential && !outgoing.endpoint.counts_tokens();
                 if let Some(active) = &account.active {
                     let shared = is_shared.then_some((choice.choice.model, target));
@@ -185,8 +185,8 @@ pub(super) async fn error_response(
     ))
 }
 
-/// Returns the failure for an attempt that has timed out. Also drains the endpoint's silent connections,
-/// which may be broken too.
+/// Returns the failure for an attempt that has timed out. Also closes the endpoint's connections that have
+/// delivered no response since `began`, because they may be broken too.
 pub(crate) fn on_timeout(
     endpoint: &Endpoint,
     send: &SendProgress,
@@ -202,7 +202,7 @@ pub(crate) fn on_timeout(
     }
 }
 
-/// Returns true for a response without an error, or the upgrade that a session asked for.
+/// Returns true for a success status, or for the WebSocket upgrade that a realtime session asked for.
 fn is_response(status: StatusCode, endpoint: ApiOperation) -> bool {
     let upgrades = endpoint == ApiOperation::Realtime && status == StatusCode::SWITCHING_PROTOCOLS;
     upgrades || status.is_success()

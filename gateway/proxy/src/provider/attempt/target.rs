@@ -22,7 +22,7 @@ use crate::provider::attempt::choice_queue::Priority;
 use crate::provider::attempt::target_query::TargetQuery;
 use crate::provider::outcome::{AttemptOutcome, Progress};
 
-/// After this many attempts, a request without another choice also uses endpoints in a cooldown.
+/// After this many attempts, a request with no other model to try also uses endpoints in a cooldown.
 const ATTEMPTS_BEFORE_AVOIDED: usize = 2;
 
 /// Where an attempt goes, as indexes into a provider's endpoints and credentials.
@@ -32,7 +32,7 @@ pub(crate) struct Target {
     pub(crate) credential: usize,
 }
 
-/// The next attempt at an upstream choice.
+/// The endpoint and credential for the next attempt, and whether the request has tried them before.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NextAttempt {
     pub(crate) target: Target,
@@ -93,8 +93,8 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// Returns a lower priority if this choice is likely to fail, or `None` if it keeps its place in the
-    /// order. A recovering provider keeps its place for only a fraction of the requests.
+    /// Returns a lower priority if this model is likely to fail, or `None` if it keeps its place in the
+    /// failover order. A recovering provider keeps its place for only a fraction of the requests.
     pub(crate) fn lowered_priority(&self) -> Option<Priority> {
         let now = clock::monotonic();
         let endpoints = self.query.upstream.endpoints.iter().enumerate();
@@ -147,7 +147,7 @@ impl<'a> TargetSelector<'a> {
             };
             let endpoint = &self.query.upstream.endpoints[place];
             let is_new_endpoint = self.tried.iter().all(|it| it.endpoint != place);
-            // Circuits apply only to untried endpoints. Otherwise the retry policy decides.
+            // Circuit breakers apply only to untried endpoints. Otherwise the retry policy decides.
             let obeys_circuit = is_new_endpoint && !self.is_last_resort && !uses_avoided;
             if obeys_circuit && self.status(endpoint, now).availability >= Availability::LastResort
             {
@@ -180,8 +180,8 @@ impl<'a> TargetSelector<'a> {
         }
     }
 
-    /// Commits to the attempt that `next` has returned. Returns `None` for a retry that the provider's
-    /// budget does not cover. The caller may go on, because another target may need no budget.
+    /// Commits to the attempt that `next` has returned. Returns `None` if the provider's retry budget does
+    /// not cover it. The caller may go on, because another endpoint or credential may need no retry budget.
     pub(crate) fn plan(
         &mut self,
         next: &NextAttempt,
@@ -221,7 +221,7 @@ impl<'a> TargetSelector<'a> {
             || upstream.retry_budget.try_withdraw(config, history)
     }
 
-    /// The status of the model at an endpoint, whatever the credential.
+    /// Returns the state of the model's circuit breaker at an endpoint, whatever the credential.
     fn status(&self, endpoint: &Endpoint, now: Instant) -> CircuitStatus {
         endpoint
             .state
@@ -237,8 +237,8 @@ impl<'a> TargetSelector<'a> {
             .any(|endpoint| !endpoint.state.circuits.is_empty())
     }
 
-    /// Prefers a credential that is in no cooldown where this request has failed, then one that has
-    /// failed at no endpoint, then one that is not in `tried`.
+    /// Picks a credential for the endpoint at index `place`. From best to worst: healthy ones, those that
+    /// were unusable at an endpoint tried earlier, those that failed this request, and those in `tried`.
     fn pick_credential(&self, place: usize, tried: &[usize]) -> Option<usize> {
         let skipped: Vec<usize> = self.skipped_credentials().collect();
         let rank = |credential: usize| {
@@ -333,7 +333,7 @@ impl<'a> TargetSelector<'a> {
         endpoint != held_at && endpoints.any(|known| known.id == held_at)
     }
 
-    /// If one of the best endpoints is in this node's zone, removes its equals in other zones.
+    /// If one of the best endpoints is in this node's zone, removes equally ranked endpoints in other zones.
     fn prefer_zone(&self, candidates: &mut Vec<EndpointCandidate>) {
         let is_near =
             |one: &EndpointCandidate| self.query.upstream.endpoints[one.place].config.is_in_zone;

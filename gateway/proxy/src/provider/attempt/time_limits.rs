@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use gateway_net::upstream::Timeouts;
 
-/// The time limits of all attempts at one choice.
+/// The deadline and the first-byte timeout for a request's attempts at one model.
 #[derive(Clone, Copy)]
 pub(super) struct TimeLimits {
     /// When the response must be complete.

@@ -168,7 +168,7 @@ impl AttemptError {
         }
     }
 
-    /// What happened, for the log and for conditions.
+    /// Describes the failure for operators. Unlike `message`, it includes the underlying cause.
     pub(crate) fn detail(&self) -> String {
         match self {
             Self::Send(error) => error.to_string(),

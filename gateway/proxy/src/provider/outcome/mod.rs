@@ -71,7 +71,7 @@ pub(crate) enum HealthSignal {
     Works,
     /// The failure says nothing about other requests.
     Inconclusive,
-    /// The narrowest part that explains the failure, and the pause that the provider asks for.
+    /// The endpoint, credential or model to blame, the reason, and the pause that the provider asks for.
     Fails(Culprit, CooldownReason, Option<Duration>),
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Observed {
     pub has_usage: bool,
     /// The provider has served parts of a request that Tyr has divided.
     pub has_served_parts: bool,
-    /// The request asked for a service tier with its own capacity.
+    /// True if the request asked for a speed or the `flex` tier, for which providers have separate capacity.
     pub has_own_capacity: bool,
 }
 

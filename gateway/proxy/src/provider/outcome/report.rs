@@ -8,7 +8,7 @@ use policy::Fault;
 use super::error::AttemptError;
 use super::{AttemptOutcome, HealthSignal};
 
-/// An attempt of a request or of a side call, and where it went.
+/// Where an attempt went. It belongs to a model request or to a side call, such as a request about a file.
 pub(crate) struct SentAttempt<'a> {
     pub metrics: &'a Metrics,
     pub request_id: &'a str,

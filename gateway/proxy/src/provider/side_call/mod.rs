@@ -32,7 +32,7 @@ use crate::provider::outcome::{AttemptOutcome, Observed, Progress};
 use crate::provider::provider_error::{ErrorSource, ProviderError};
 use crate::state::services::Services;
 
-/// One call, with all of its attempts.
+/// A call to a provider that is not a routed model request, such as one about a file or a batch.
 pub(crate) struct SideCall<'a> {
     pub services: &'a Services,
     pub targets: &'a SideTargets,
@@ -83,7 +83,7 @@ impl<'a> SideCall<'a> {
         }
     }
 
-    /// Makes the call.
+    /// Sends the call, and retries it as the provider's retry policy allows.
     ///
     /// # Errors
     /// The last attempt got no response, or none could be made.
@@ -98,8 +98,8 @@ impl<'a> SideCall<'a> {
         }
     }
 
-    /// Looks for an object whose endpoint has a new address. The result is a 404 only if all
-    /// endpoints return one, because a job that is not found is settled with its estimate.
+    /// Asks each endpoint for a stored object whose own endpoint is no longer configured. The result is a 404
+    /// only if all return one, because background work that is not found is settled with its estimate.
     async fn search_endpoints(&self) -> Result<SideResponse, AttemptError> {
         let mut not_found = None;
         let mut failed = None;

@@ -20,12 +20,12 @@ use crate::state::request_error::RequestError;
 /// The bytes of a large response that are inspected. One vector of 3,072 indented numbers has about 70 KB.
 const BEGINNING: usize = 256 * 1024;
 
-/// The largest response that is corrected, if the node has the memory: 2,048 vectors of 256 KiB.
+/// The largest response whose vectors are re-encoded or renumbered: 2,048 vectors of 256 KiB.
 const RESPONSE_MAX: usize = 512 * 1024 * 1024;
 
 impl ResponseRelay<'_> {
-    /// Returns the corrected response, or `None` if the provider's response can be relayed unchanged.
-    /// Updates `parts` to describe the corrected body.
+    /// Returns the response with its vectors in `encoding` and with unique indexes, or `None` if it can be
+    /// relayed unchanged. Updates `parts` to describe the corrected body.
     pub(super) async fn corrected_embeddings(
         &mut self,
         encoding: Encoding,

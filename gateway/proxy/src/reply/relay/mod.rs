@@ -85,7 +85,7 @@ struct ResponseRelay<'a> {
     last_byte: Option<u8>,
     /// True if the client has requested a final comment with the timing of the stream.
     reports_timing: bool,
-    /// Becomes `true` when the grace period of a drain is over.
+    /// Becomes `true` when the node shuts down and the grace period for running requests is over.
     cut: watch::Receiver<bool>,
 }
 
@@ -534,7 +534,7 @@ impl ResponseRelay<'_> {
         self.account.note_received_output();
     }
 
-    /// Relays anything else in chunks. Closes the connection if the provider fails.
+    /// Relays a body in chunks that are not split into events. Closes the connection if the provider fails.
     async fn chunks(
         mut self,
         coding: Option<Coding>,
@@ -610,7 +610,7 @@ impl ResponseRelay<'_> {
         }
     }
 
-    /// Queues a batch without the usage chunk that the client did not ask for.
+    /// Meters and queues the next events, without the usage chunk that the client did not ask for.
     async fn forward(&mut self, batch: Batch) {
         let mut bytes = self.read(batch);
         // After a comment, a byte order mark would become part of the first field name.

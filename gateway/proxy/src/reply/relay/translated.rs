@@ -23,7 +23,7 @@ const DOCUMENT_MAX: usize = 64 * 1024 * 1024;
 /// A response that is read as a whole takes this many times its size while it is translated or checked.
 const PEAK_FACTOR: u64 = 4;
 
-/// Memory is reserved only for responses of this many bytes. `max_requests` bounds the smaller ones.
+/// Memory is reserved only for responses of at least this many bytes. `max_requests` bounds the smaller ones.
 const RESERVED_FROM: usize = 256 * 1024;
 
 /// Translates the events of a stream.

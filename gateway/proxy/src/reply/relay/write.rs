@@ -126,7 +126,7 @@ impl ResponseRelay<'_> {
         let deadline = self.deadline;
         let sent = {
             let mut writing = pin!(self.session.write_response_body(bytes, false));
-            // Interrupt the write for a checkpoint, which a client that stops reading must not prevent.
+            // Interrupt the write to record the usage so far, which a stalled client must not prevent.
             let checkpoint_at = self.account.checkpoint_at().min(deadline);
             let first = || checkpoint_at - clock::monotonic();
             match clock::lazy_timeout(first, writing.as_mut()).await {

@@ -101,7 +101,7 @@ impl Reader {
             let (id, usage) = (id.unwrap_or_default(), self.usage);
             events.push(StreamEvent::Start { id, usage });
         }
-        // Tyr requests one choice, but some servers put the tool calls into a second choice.
+        // Tyr requests one item of `choices`, but some servers put the tool calls into a second item.
         for choice in view::items(choices) {
             self.choice(choice, message, events);
         }

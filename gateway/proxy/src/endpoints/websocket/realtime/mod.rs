@@ -32,7 +32,7 @@ use crate::state::request_error::RequestError;
 use relay::Relay;
 use responses::Responses;
 
-/// The subprotocol of sessions.
+/// The WebSocket subprotocol of realtime sessions.
 const PROTOCOL: &str = "realtime";
 /// Subprotocols that select an earlier version of the events.
 const VERSION_PREFIX: &str = "openai-beta.";
@@ -155,8 +155,8 @@ fn read_query(query: &str) -> Result<(String, Option<String>), ErrorReply> {
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         match &*name.to_ascii_lowercase() {
             "model" => models.push(value.into_owned()),
-            // Refuse transcription sessions, which have no responses to meter, and calls, which may be
-            // another key's.
+            // Refuse transcription sessions, which have no responses to meter. Also refuse `call_id`, which
+            // could join another key's voice call.
             "intent" if value == "transcription" => {
                 return Err(
                     ErrorReply::invalid("transcription sessions are not supported")

@@ -67,7 +67,7 @@ enum Stop {
     Refused(Box<ErrorReply>),
 }
 
-/// How a session ends.
+/// How a realtime session ends: what is recorded, and what the client is told.
 pub(super) struct Ending {
     pub(super) end: EndReason,
     /// The end reason to record for responses that are still running.
@@ -216,7 +216,7 @@ impl Sender<'_> {
     }
 }
 
-/// Returns when the session is too old or the gateway shuts down, and no response runs.
+/// Waits until the session is too old or the gateway shuts down, then up to `OVERTIME` for running responses.
 async fn expiry(services: &Services, mut idle: watch::Receiver<bool>) -> Ending {
     let mut leaving = services.leaving.clone();
     let mut cut = services.cut.clone();

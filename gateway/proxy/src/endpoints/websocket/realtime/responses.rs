@@ -67,7 +67,7 @@ struct RunningResponse {
     id: String,
     account: Box<RequestAccount>,
     is_cancelled: bool,
-    /// True while the response has no reservation, because it waits for a lease or a claim.
+    /// True while the response has no reservation, because it waits for the cluster to grant part of a limit.
     awaits_cluster: bool,
 }
 
@@ -94,7 +94,7 @@ fn note_refusal(account: &mut RequestAccount, refusal: &ErrorReply) {
     account.guard.status = refusal.status(ClientProtocol::OpenAi).as_u16();
 }
 
-/// The responses of one session.
+/// Admits, meters and settles each response of one realtime session as a request of its own.
 pub(super) struct Responses {
     call: CallContext,
     /// The client's headers from the WebSocket handshake.
@@ -106,7 +106,7 @@ pub(super) struct Responses {
     /// The estimate from which the next response's reservation is computed.
     profile: RequestProfile,
     transcripts: Transcripts,
-    /// The provider's first name for the model of the session.
+    /// The model name that the provider first reported for the session, to detect a change of the model.
     session_model: Option<String>,
     requested: RequestedResponses,
     running: Vec<RunningResponse>,
@@ -117,7 +117,7 @@ pub(super) struct Responses {
 }
 
 impl Responses {
-    /// Starts from the session's own `account`. Returns `None` if the session has reached no provider.
+    /// Copies the model and estimate from the handshake's `account`; `None` if that reached no provider.
     pub(super) fn new(
         call: CallContext,
         account: &RequestAccount,
@@ -305,7 +305,7 @@ impl Responses {
         }
     }
 
-    /// Opens the account of a response, even if it is refused: the provider has begun, and bills it.
+    /// Starts the usage accounting of a response, even a refused one: the provider has begun, and bills it.
     fn open_account(&mut self, profile: RequestProfile) -> (Box<RequestAccount>, Verdict) {
         let mut refusal = self.refresh().err();
         if self.running.len() >= RUNNING_MAX {
@@ -341,7 +341,7 @@ impl Responses {
         (account, verdict)
     }
 
-    /// Reserves what the next response probably needs, or nothing if a limit has no room or needs the cluster.
+    /// Reserves the next response's likely usage, or nothing if a limit refuses or other nodes must be asked.
     fn reserve(&self, profile: &RequestProfile) -> (Reservation, Vec<Candidate>, Verdict) {
         let now = self.call.services.clock.now();
         let live = &self.served.live;
@@ -389,8 +389,8 @@ impl Responses {
         .into_result()
     }
 
-    /// Completes the admission of a response that has begun without its lease or claim, or returns its refusal.
-    /// The response is charged even if this is cancelled.
+    /// Completes the admission of a response that began before the cluster granted its part of a limit, or
+    /// returns its refusal. The response is charged even if this future is cancelled.
     pub(super) async fn await_cluster(&mut self) -> Option<Box<ErrorReply>> {
         let place = self.running.iter().position(|it| it.awaits_cluster)?;
         let candidates = &self.running[place].account.request.candidates;
