@@ -56,7 +56,8 @@ impl<'a> ApplicableScope<'a> {
     }
 }
 
-/// The scopes that apply to a request whatever its upstream choice.
+/// Returns the scopes that apply to a request whichever model serves it: key, person, team, customer, end
+/// user and global.
 pub(crate) fn for_request<'a>(
     snapshot: &'a Snapshot,
     key: &'a VirtualKey,

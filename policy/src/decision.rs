@@ -84,11 +84,12 @@ pub struct Rejection {
     pub shortfall: Option<Box<LeaseShortfall>>,
     /// The claim that the peers must confirm before the request is retried; empty if it needs none.
     pub claim: Vec<ClaimNeed>,
-    /// True if later choices were not tried, because the request prefers to wait for its first.
+    /// True if later candidate models were not tried, because the request prefers to wait for its first one.
     pub has_other_choices: bool,
     /// The caller's share of a fair limit, if the request was refused for exceeding that share.
     pub share: Option<Box<TenantShare>>,
-    /// The demand that this refusal added to the caller's account on a fair limit.
+    /// The amount that this refusal added to the demand of the caller's team or key on a fair limit. It is
+    /// retracted if the request is retried.
     pub unmet_demand: Option<UnmetDemand>,
     /// The limit in its unit (nano-dollars for money).
     pub limit: u64,

@@ -23,8 +23,8 @@ pub struct Demand {
     pub cache_saving: PerMillion,
     /// The likely cost, assuming no cache reads.
     pub cost: NanoUsd,
-    /// The worst case on eventual limits. It equals `strict_tokens`, except that a request without an output
-    /// bound is assumed to get a long response instead of the model's maximum.
+    /// The most tokens that eventual limits expect the request to use. It equals `strict_tokens`, except that
+    /// a request without `max_tokens` is assumed to get a long response instead of the model's maximum.
     pub worst_tokens: CountedTokens,
     /// The cost of `worst_tokens`.
     pub worst_cost: NanoUsd,
@@ -94,7 +94,7 @@ impl Demand {
             requests: self.requests.max(other.requests),
             is_part: self.is_part && other.is_part,
             tokens: self.tokens.with(other.tokens, u64::max),
-            // Keep the first choice's cache estimate: a fallback is rarely used, so nothing is known of its
+            // Keep the first model's cache estimate: a fallback is rarely used, so nothing is known of its
             // cache.
             cached: self.cached,
             cache_saving: self.cache_saving,
@@ -108,8 +108,8 @@ impl Demand {
             prompt_cost: self.prompt_cost.max(other.prompt_cost),
             output_price: PerMillion(self.output_price.0.max(other.output_price.0)),
             choices: self.choices.max(other.choices),
-            // Keep the first formula: only the limits of a single choice use it, and they get that choice's
-            // demand.
+            // Keep the first model's quota formula. Only limits that are specific to a model or provider use
+            // it, and they are checked with that model's own demand.
             quota: self.quota,
         }
     }

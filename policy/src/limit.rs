@@ -14,8 +14,8 @@ use crate::token_count::TokenCount;
 /// How much a limit reserves for a request before its real usage is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Enforcement {
-    /// Reserves the request's worst case minus a bounded discount. A request whose likely usage fits is
-    /// admitted if no other request is running.
+    /// Reserves between the request's likely usage and the most that it can use, so the limit may be exceeded
+    /// by a bounded amount. A request whose likely usage fits is admitted if no other request is running.
     Eventual,
     /// Reserves the largest amount that the request can use.
     Strict,
@@ -61,13 +61,13 @@ pub struct Limit {
     pub count: TokenCount,
     /// The limit counts only requests to these models; `None` means all requests.
     pub models: Option<ModelSelector>,
-    /// Decides whether a request reserves its whole worst case or gets a discount.
+    /// Decides whether a request must reserve the most that it can use, or may reserve less.
     pub enforcement: Enforcement,
     /// The limit's counter, which is created on first use.
     pub counter: LimitCounter,
     /// True if the limit counts usage but never refuses a request.
     pub shadow: bool,
-    /// True if the limit is divided among its tenants by weight.
+    /// True if the limit is divided by weight among the teams or keys that use it.
     pub fair: bool,
     /// Whether a request that needs more than is left is refused, or gets a lower `max_tokens`.
     pub on_tight: OnTight,

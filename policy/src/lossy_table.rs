@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const SLOTS: u64 = 8_192;
 
-/// `N` numbers for each tag.
+/// Keeps `N` numbers under a tag, which is the hash of their owner. An entry is lost when another tag takes
+/// its slot.
 #[derive(Debug)]
 pub(crate) struct LossyTable<const N: usize>(Box<[(AtomicU64, [AtomicU64; N])]>);
 

@@ -30,7 +30,7 @@ const HALF_LIFE: u64 = 256;
 /// The weight that one response adds to its bucket. It is large enough to survive halving, and small enough
 /// that `2 * HALF_LIFE` responses fit into 16 bits.
 const WEIGHT: u16 = 64;
-/// The tag of a free histogram.
+/// The value of `LengthHistogram::owner` while no pair of key and model uses the histogram.
 const FREE: u64 = 0;
 /// The tag of a histogram that is being cleared for its next owner.
 const CLEARING: u64 = 1;
@@ -42,7 +42,7 @@ pub struct UsagePredictor {
     pub output: OutputLengthPredictor,
     /// How much of a prompt is cached.
     pub cache: CachePredictor,
-    /// Which containers of providers are paid for.
+    /// Remembers which of the providers' code containers have been charged for their current session.
     pub containers: ContainerSessions,
 }
 
@@ -76,7 +76,8 @@ pub struct OutputLengthPredictor {
     sets: Box<[Set]>,
 }
 
-/// One set of the cache: the histograms among which a pair of key and model is stored.
+/// One set of the set-associative table: the few histograms in which a given pair of key and model can be
+/// stored.
 #[derive(Debug, Default)]
 struct Set {
     /// The number of responses recorded in this set. It serves as the clock for the age of histograms.

@@ -50,8 +50,8 @@ pub struct Standing {
     pub fair: bool,
     /// How the nodes of a cluster share the limit.
     pub mode: LimitMode,
-    /// The maximum overshoot: by how much all nodes together may exceed the
-    /// limit. `None` = unknown, or there are neither other nodes nor discounts.
+    /// The maximum overshoot: by how much all nodes together may exceed the limit. It is `None` if that is
+    /// unknown, or if there are no other nodes and no request has reserved less than its worst case.
     pub overshoot_bound: Option<u64>,
 }
 

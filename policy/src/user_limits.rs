@@ -38,7 +38,7 @@ pub struct LimitTemplate {
     pub name: Option<Arc<str>>,
     /// Requests, tokens or nano-dollars for each user.
     pub amount: u64,
-    /// Decides whether a request reserves its whole worst case or gets a discount.
+    /// Decides whether a request must reserve the most that it can use, or may reserve less.
     pub enforcement: Enforcement,
     /// True if the limit counts usage but never refuses a request.
     pub shadow: bool,

@@ -112,7 +112,7 @@ pub struct ContentSettings {
 }
 
 impl KeyHash {
-    /// The hash of a key's value.
+    /// Hashes a key's secret value with SHA-256.
     #[must_use]
     pub fn new(value: &[u8]) -> Self {
         Self(Sha256::digest(value).into())
@@ -244,7 +244,7 @@ impl AllowList {
         }
     }
 
-    /// Returns true if the list allows `name`.
+    /// Returns true if the list contains `name`, or a pattern that matches it.
     #[must_use]
     pub fn allows(&self, name: &str) -> bool {
         match &self.0 {

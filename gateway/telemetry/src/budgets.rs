@@ -17,7 +17,7 @@ const MAX_SHOWN: usize = 1_000;
 /// The used fraction of a budget is calculated in millionths.
 const WHOLE: u128 = 1_000_000;
 
-/// The gauge of budgets.
+/// Reports the used fraction of the fullest budgets.
 #[derive(Debug)]
 pub(crate) struct BudgetMetrics {
     used: GaugeVec,
@@ -52,7 +52,8 @@ impl BudgetMetrics {
     }
 }
 
-/// Returns the id of a limit. `/metrics` needs no token, so a rank can replace the name of a tenant.
+/// Returns the id of a limit as a label. Anybody may read `/metrics`, so `rank`, if given, replaces the name
+/// of a key, person, team or customer.
 pub(crate) fn limit_label(id: &CounterId, rank: Option<usize>) -> String {
     let mut id = id.without_generation();
     let is_tenant = matches!(

@@ -209,8 +209,8 @@ impl ClusterMetrics {
             .stranded
             .chunk_by(|one, other| one.counter == other.counter);
         for lease in of_limits.take(cluster_core::view::VIEW_LIMITS).flatten() {
-            // The stranded leases of all end users form one series, which hides their names and still
-            // triggers alerts.
+            // A lease is stranded if the node that holds it has failed. The stranded leases of all end users
+            // form one series, which hides their names and still triggers alerts.
             let name = label_of(&lease.counter).unwrap_or_else(|| "user".to_owned());
             self.stranded
                 .with_label_values(&[name])

@@ -468,7 +468,8 @@ impl Metrics {
         }
     }
 
-    /// Replaces the counts of conditions. Each item has the type, reason and provider of one condition.
+    /// Replaces the counts of conditions, which are the problems that `GET /api/status` lists. Each item has
+    /// the type, reason and provider of one condition.
     pub fn observe_conditions<'a>(&self, conditions: impl IntoIterator<Item = [&'a str; 3]>) {
         let _one_at_a_time = self.scrape.lock();
         self.conditions.reset();

@@ -17,7 +17,8 @@ pub enum Degraded {
     UsageFile,
     /// The last change of the configuration was refused; the previous one is in use.
     Configuration,
-    /// A stored entity refers to something that this node does not have, or conflicts with its file.
+    /// A configuration item in the store refers to something that this node does not have, or conflicts with
+    /// the node's configuration file.
     Entities,
     /// No other node of the cluster is reachable.
     Peers,

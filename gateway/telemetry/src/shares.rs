@@ -47,7 +47,8 @@ impl ShareMetrics {
         }
     }
 
-    /// Sets the gauges of one share. If `rank` is given, it replaces the name of the team or key.
+    /// Sets the gauges of one team's or key's share of a fair limit. If `rank` is given, it replaces the name
+    /// of the team or key.
     pub(crate) fn set(&self, limit: &str, share: &TenantShare, rank: Option<usize>) {
         let name = rank.map_or_else(|| share.tenant.name.to_string(), |rank| format!("({rank})"));
         let labels = [limit, share.tenant.kind.as_str(), &name];

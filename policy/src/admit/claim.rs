@@ -21,19 +21,21 @@ use crate::time::Timestamp;
 /// The longest that one admission waits for its peers.
 pub const MAX_CLAIM_WAIT: Duration = Duration::from_millis(500);
 
-/// What one request claims of one eventual limit.
+/// The amount of one eventual limit that a request asks the other nodes to confirm. Such a claim is needed if
+/// the amount exceeds what this node may admit without asking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimNeed {
     /// The limit's counter, as text.
     pub counter: Arc<str>,
     pub limit: u64,
-    /// The amount that the request would reserve now, with its current discount.
+    /// The amount that the request would reserve now. It may be less than the most that the request can use.
     pub amount: u64,
-    /// The amount that the request reserves if other requests take its discount in the meantime.
+    /// The most that the request may reserve. It needs this much if other requests have meanwhile used up the
+    /// slack that lets a request reserve less than its worst case.
     pub most: u64,
 }
 
-/// How a claim has ended.
+/// The result of asking the other nodes to confirm the amounts that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimOutcome {
     /// The peers know of the claim, so the request may reserve the claimed amounts.
@@ -45,7 +47,8 @@ pub enum ClaimOutcome {
         /// The amount of the limit that is still available to a smaller request.
         left: u64,
     },
-    /// The cluster code of this node does not respond, so the known usage decides.
+    /// The cluster code of this node does not respond, so the request is checked only against the usage that
+    /// this node knows.
     Unanswered,
 }
 
@@ -98,7 +101,8 @@ impl ClaimState {
         }
     }
 
-    /// Checks that each reservation is within this node's own part of its limit, or has a confirmed claim.
+    /// Checks that each reservation is within what this node may admit without asking, or that the peers have
+    /// confirmed a claim to it.
     ///
     /// # Errors
     /// The caller must release the reservations. The rejection claims all of them, so one round trip

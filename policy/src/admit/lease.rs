@@ -28,7 +28,8 @@ pub struct LeaseShortfall {
     pub missing: LeaseNeed,
     /// The leases of the request's other strict limits, so that one round trip fetches them all.
     pub others: Vec<LeaseNeed>,
-    /// `None` if the request is admitted already, so that its output bound is final.
+    /// The request's estimated usage, from which a `max_tokens` that fits is computed. It is `None` if the
+    /// request is admitted already, because its `max_tokens` is then final.
     demand: Option<Demand>,
 }
 
@@ -37,7 +38,7 @@ pub struct LeaseShortfall {
 pub struct LeaseDenial {
     /// The amount of the limit that is still available to a smaller request.
     pub left: u64,
-    /// `None` if the limit itself has no room.
+    /// Why this node gets no lease although the limit has room; `None` if the limit itself has no room.
     pub cause: Option<NodeRefusal>,
 }
 
@@ -100,7 +101,7 @@ impl LeaseDenials {
         self.0.push((counter, denial));
     }
 
-    /// Makes a provisional rejection final if its missing lease was denied.
+    /// Makes a rejection final if it only waited for a lease, and the cluster has denied that lease.
     pub fn apply(&self, rejection: &mut Rejection) {
         let Some(LeaseShortfall {
             missing, demand, ..

@@ -33,7 +33,7 @@ pub use preview::{AdmissionPreview, preview};
 use take::{force_limits, preview_rejection};
 pub(crate) use take::{reserve_limits, reserve_selected_limits, top_up_rejection};
 
-/// An upstream choice and what the request would use there.
+/// A model that may serve a request, and what the request would use there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub model: ModelId,
@@ -49,15 +49,15 @@ impl Candidate {
     }
 }
 
-/// What one admission carries from one attempt to the next.
+/// What a request remembers between repeated tries to be admitted.
 #[derive(Debug, Default)]
 pub struct AdmissionState {
     /// The leases that the cluster has denied to this request.
     pub leases: LeaseDenials,
-    /// The outcomes of the request's claims.
+    /// What the peers have answered when the request asked for more than this node may admit on its own.
     pub claims: ClaimState,
-    /// True while the request prefers to wait for its first choice, which has its prompt cached, rather than
-    /// take another choice.
+    /// True while the request prefers to wait for its first candidate model, which has its prompt cached,
+    /// rather than go to another one.
     pub stays_with_cache: bool,
 }
 

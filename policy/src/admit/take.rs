@@ -121,8 +121,9 @@ pub(super) fn force_limits<'a>(
     reservations
 }
 
-/// Reserves `hold`, with a larger discount if no other request has a reservation. If the limit has no room,
-/// the error is the amount that the request needs.
+/// Reserves the amount of `hold`. If that does not fit and no other request has a reservation, it tries a
+/// smaller amount, down to the likely usage. If the limit has no room, the error is the amount that the
+/// request needs.
 fn reserve_limit(
     limit: &Limit,
     demand: &Demand,
@@ -176,8 +177,8 @@ fn disk_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Reje
     })
 }
 
-/// Builds the refusal for a tenant that has used up its fair share. Neither a lease nor a shorter response
-/// would help.
+/// Builds the refusal for a team or key that has used up its share of a fair limit. Neither a lease nor a
+/// shorter response would help.
 fn share_rejection(
     limit: &Limit,
     claim: &ShareClaim<'_>,
@@ -228,7 +229,7 @@ fn reject(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Reject
     rejection
 }
 
-/// The rejection of a request that fits, but needs a claim.
+/// Builds the rejection of a request that fits the limit, but whose amount the peers must confirm first.
 pub(super) fn unconfirmed_rejection(limit: &Limit, amount: u64, now: Timestamp) -> Rejection {
     refusal(limit, amount, amount, rejection_kind(limit), now)
 }
@@ -248,7 +249,8 @@ pub(crate) fn top_up_rejection(
     rejection
 }
 
-/// Makes a rejection provisional if a lease of `amount` may still be granted.
+/// Adds the missing lease to a rejection if a lease of `amount` may still be granted, so that the caller can
+/// fetch it and try again. Otherwise it notes the `max_tokens` that would fit.
 fn ask_for_lease(
     rejection: &mut Rejection,
     limit: &Limit,

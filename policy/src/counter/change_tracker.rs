@@ -30,11 +30,11 @@ pub(super) struct DirtyFlag {
     set: AtomicBool,
 }
 
-/// The state that all counters of a tracking table share.
+/// The queue of changed counters, and the cluster settings that all counters of one table share.
 #[derive(Debug, Default)]
 pub(super) struct ChangeTracker {
     changed: SegQueue<Arc<Counter>>,
-    /// True if a counter has grown by its trigger amount, so that peers should get its usage at once.
+    /// True if a counter has grown by `NodeAllowance::trigger`, so that peers should get its usage at once.
     urgent: Flag,
     /// True if the table was dropped, so that the queue is no longer read.
     closed: Flag,
@@ -43,7 +43,8 @@ pub(super) struct ChangeTracker {
     /// True if strict rate limits need no lease.
     leases_only_budgets: bool,
     pub(super) quota_part: QuotaPart,
-    /// The number of nodes that have an own part of each limit; 0 while no peer can confirm a claim.
+    /// The number of nodes that may each admit a part of every limit without asking the others; 0 while no
+    /// peer can confirm a claim for more.
     claiming_nodes: Word,
     /// When other nodes became unreachable, in milliseconds since 1970; 0 while all are reachable.
     unreachable_since: Word,

@@ -50,7 +50,7 @@ const CONCURRENT_RETRY: Duration = Duration::from_secs(1);
 /// How far another thread's clock reading may be ahead before `rewind` treats the window as wrong.
 const REWIND_TOLERANCE: Duration = Duration::from_secs(5);
 
-/// One logical count, shared by all limits of its identity.
+/// Counts the settled and reserved usage of a limit. All limits with the same `CounterId` share one counter.
 #[derive(Debug)]
 pub struct Counter {
     id: CounterId,
@@ -60,7 +60,7 @@ pub struct Counter {
     tracker_handle: Option<TrackerHandle>,
     /// Usage and allowances from the cluster. Most counters never need it.
     cluster: OnceBox<ClusterState>,
-    /// The accounts of the tenants, if the limit is fair.
+    /// What each team or key has used of its share, if the limit is divided into fair shares.
     pub(crate) fair_gate: OnceBox<FairGate>,
     /// The sum of the discounts: the parts of their worst cases that running requests have not reserved.
     pub(crate) discounts: Discounts,
@@ -237,7 +237,7 @@ impl Counter {
         &self.id
     }
 
-    /// Returns the counter's ID as text, as cells and charges carry it.
+    /// Returns the counter's ID as text, in the form that `Cell::counter` and `Charge::counter` have.
     #[must_use]
     pub fn text(&self) -> &Arc<str> {
         &self.text

@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 #[derive(Debug, Default)]
 pub struct CounterTable {
     counters: papaya::HashMap<ById, ()>,
-    /// `None` if changes are not tracked.
+    /// Queues the counters that have changed, for the other nodes; `None` if changes are not tracked.
     tracker: Option<Arc<ChangeTracker>>,
     limits: OnceLock<Box<dyn LimitSource>>,
     pub(crate) fair: FairRegistry,
@@ -106,17 +106,17 @@ impl CounterTable {
         }
     }
 
-    /// Sets whether a request beyond this node's own part of an eventual limit needs a claim.
+    /// Sets whether a request must ask the peers before it exceeds this node's part of an eventual limit.
     pub fn require_claims(&self, is_required: bool) {
         if let Some(tracker) = &self.tracker {
             tracker.set_claiming_nodes(if is_required { self.nodes().max(2) } else { 0 });
         }
     }
 
-    /// Sets the quota of limits whose counter has no allowance
-    /// of its own, as the fraction `parts / of` of the amount. If `parts` equals
-    /// `of`, the default, there are no quotas. Has no effect on a table that does
-    /// not track changes.
+    /// Sets the default quota, which is the most that this node may use of a limit during a partition, as the
+    /// fraction `parts / of` of the limit. It applies to counters without a `NodeAllowance`. If `parts`
+    /// equals `of`, the default, there are no quotas. It has no effect on a table that does not track
+    /// changes.
     pub fn set_quota(&self, parts: u64, of: u64) {
         if let Some(tracker) = &self.tracker {
             tracker.quota_part.set(parts, of);

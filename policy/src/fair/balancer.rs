@@ -26,7 +26,8 @@ const ROUNDS_PER_WINDOW: u32 = 100;
 const SLOT_INTERVAL: Duration = Duration::from_millis(100);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Rounds with many tenants are less frequent, which bounds their CPU time and traffic.
+/// The least time between two recomputations of a limit's shares, for each team or key that shares the limit.
+/// It bounds the CPU time and traffic when there are many.
 const INTERVAL_PER_TENANT: Duration = Duration::from_millis(1);
 
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
@@ -34,13 +35,14 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// During a partition, the usage of the other side arrives through the store, this many seconds late.
 const STORE_DELAY: f64 = 1.5;
 
-/// The upper bound of `STORE_DELAY` when room is reserved for unseen usage, as a fraction of the window.
+/// Caps `STORE_DELAY` at this fraction of the window, when room is kept free for usage on unreachable nodes
+/// that has not arrived yet.
 const MAX_UNSEEN: f64 = 0.15;
 
 /// An idle tenant is forgotten after two windows, but not before this many seconds.
 const MIN_RETENTION: f64 = 30.0;
 
-/// The demand of one tenant for one limit on one node, per window or in concurrent requests.
+/// The demand of one tenant (a team or key) for one limit on one node, per window or in concurrent requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TenantDemand {
     pub weight: u32,
@@ -100,7 +102,8 @@ impl FairBalancer {
         }
     }
 
-    /// Keeps a peer's report for the next rounds, if the limit is fair on this node too.
+    /// Keeps a peer's demand report for the next computations of shares, if the limit is fair on this node
+    /// too.
     pub fn merge(&mut self, peer: u128, report: DemandReport, now: Timestamp, monotonic: Duration) {
         if !self.limits.contains_key(&report.counter)
             && let Ok(id) = report.counter.parse()
@@ -134,7 +137,8 @@ impl FairBalancer {
         }
     }
 
-    /// Runs the rounds that are due, and returns the reports for the other nodes.
+    /// Runs a round, which recomputes the shares, for each fair limit that is due. Returns the demand reports
+    /// for the other nodes.
     ///
     /// `blocked` returns the amount of a limit that looks free but is leased to unreachable nodes.
     pub fn run_rounds(
@@ -186,7 +190,7 @@ fn window_seconds(limit: &Limit) -> Option<f64> {
 }
 
 impl LimitBalance {
-    /// Returns the seconds since the last round, if the next one is due.
+    /// Starts the next recomputation of the shares if it is due, and returns the seconds since the last one.
     fn begin_round(&mut self, id: &CounterId, monotonic: Duration) -> Option<f64> {
         let interval = id
             .period
@@ -205,7 +209,7 @@ impl LimitBalance {
         Some(elapsed.as_secs_f64())
     }
 
-    /// Reads the accounts, and closes those of idle tenants.
+    /// Measures the demand of each team or key on this node, and forgets those that have been idle for long.
     fn measure(&mut self, limit: &Limit, elapsed: f64) {
         let window = window_seconds(limit);
         let retention = MIN_RETENTION.max(2.0 * window.unwrap_or(0.0));
@@ -268,7 +272,7 @@ impl LimitBalance {
     fn divide(&mut self, limit: &Limit, blocked: u64, elapsed: f64, now: Timestamp) {
         let room = limit.counter().room(limit.bound(now), now);
         if room.is_quota {
-            // A quota belongs to this node alone, so only its own demand counts.
+            // During a partition this node divides only its own quota, so only its own demand counts.
             self.reports.clear();
         }
         self.sum_demand();

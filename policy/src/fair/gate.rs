@@ -33,7 +33,8 @@ use crate::scope::Unit;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 
-/// The most tenants that a node tracks for one limit. Further tenants have one share together.
+/// The most tenants (teams or keys) that a node tracks for one limit. Further tenants have one share
+/// together.
 pub const MAX_TENANTS: usize = 4_096;
 
 /// Without a balancer for this long, limits serve requests in the order of their arrival.
@@ -42,13 +43,13 @@ const BALANCER_TIMEOUT_MS: u64 = 5_000;
 /// The largest amount that one request is charged to a share, so that sums cannot overflow.
 const MAX_COST: u64 = 1 << 40;
 
-/// A new tenant's credit is the limit divided by this number, until its first round.
+/// A new team or key may use the limit divided by this number, until the balancer first computes its share.
 const FIRST_CREDIT_PARTS: u64 = 16;
 
 const SHORTEST_RETRY: Duration = Duration::from_millis(100);
 const UNKNOWN_RETRY: Duration = Duration::from_secs(1);
 
-/// Connects the gates of a counter table to its balancer.
+/// Tells the balancer which counters have fair limits, and tells requests whether the balancer still runs.
 #[derive(Debug, Default)]
 pub(crate) struct FairRegistry {
     /// Counters with a new gate that the balancer has not adopted yet. Each counter is queued once.
@@ -57,7 +58,8 @@ pub(crate) struct FairRegistry {
     pub(super) balanced_at: AtomicU64,
 }
 
-/// The accounts of one limit, and the result of its last round.
+/// The state of a fair limit that requests check: an account for each team or key, and the shares that the
+/// balancer last computed.
 #[derive(Debug, Default)]
 pub(crate) struct FairGate {
     pub(super) accounts: papaya::HashMap<Tenant, Arc<Account>>,
@@ -68,7 +70,7 @@ pub(crate) struct FairGate {
     pub(super) shares: ArcSwap<Vec<TenantShare>>,
 }
 
-/// One tenant of one limit on this node.
+/// What one tenant (a team or key) has taken of a fair limit on this node, and how much it may take.
 #[derive(Debug, Default)]
 pub(super) struct Account {
     /// The total amount of admitted requests, or the number of running requests on a `concurrent` limit.
@@ -148,7 +150,8 @@ impl Limit {
         account.map_or(0, |account| account.taken.load(Relaxed).unsigned_abs())
     }
 
-    /// Returns the gate, which the first call creates and announces to the balancer.
+    /// Returns the state of this limit's fair shares. The first call creates it and announces it to the
+    /// balancer.
     pub(super) fn fair_gate(&self) -> &FairGate {
         let counter = self.counter();
         counter.fair_gate.get_or_init(|| {
@@ -188,7 +191,8 @@ impl FairGate {
 }
 
 impl<'a> ShareClaim<'a> {
-    /// Returns the claim of a request that is about to reserve; `None` if no share applies to it.
+    /// Prepares to charge a request to the share of its team or key, and opens an account for them if needed.
+    /// Returns `None` if no share applies to the request.
     pub(crate) fn new(
         limit: &'a Limit,
         caller: Caller<'_>,
@@ -282,7 +286,8 @@ impl<'a> ShareClaim<'a> {
         }
     }
 
-    /// Returns the tenant's figures of the last round, or an estimate before its first round.
+    /// Returns the share and usage of the team or key as the balancer last computed them, or an estimate if
+    /// it has not done so yet.
     pub(crate) fn share(&self, now: Timestamp) -> TenantShare {
         let shares = self.gate.shares.load();
         if let Ok(index) = shares.binary_search_by(|share| share.tenant.cmp(&self.tenant)) {
@@ -302,7 +307,8 @@ impl<'a> ShareClaim<'a> {
 
     /// Returns the time until the tenant has credit again.
     pub(crate) fn retry_after(&self, now: Timestamp) -> Duration {
-        // Only a paced tenant's wait can be computed. An unpaced tenant gets new credit in the next round.
+        // The wait can be computed only for a paced tenant, which is throttled to its share. Any other tenant
+        // gets new credit when the balancer next runs.
         let is_paced = self.account.is_paced.load(Relaxed);
         let refill = self.account.refill.load(Relaxed);
         let Some(period) = self.limit.id.period.filter(|_| refill > 0 && is_paced) else {

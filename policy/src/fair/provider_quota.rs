@@ -26,7 +26,8 @@ use crate::token_count::TokenCount;
 /// itself.
 const LAST_PARTS: u64 = 5;
 
-/// The value of a reading that allows the full shares. Readings are in thousandths.
+/// The reading that allows the full shares. A reading is the part of the fair shares that a response's quota
+/// headers allow, in thousandths.
 const WHOLE: u64 = 1_000;
 
 /// The smallest reading, in thousandths. Some requests must still pass to bring new headers.
@@ -39,7 +40,7 @@ const SHORTEST_LIFETIME: Duration = Duration::from_secs(1);
 /// Headers describe quotas of about a minute, which say nothing about a longer limit.
 const LONGEST_WINDOW: Duration = Duration::from_secs(60);
 
-/// Most sources whose readings one limit keeps.
+/// The maximum number of `QuotaSource`s for which one limit remembers the latest quota headers.
 const MAX_SOURCES: usize = 1_024;
 
 /// What a response says about one quota.
@@ -83,7 +84,8 @@ impl QuotaLevel {
 }
 
 impl QuotaLevels {
-    /// Returns the thousandths of the shares of `limit` that its quota allows.
+    /// Returns the part of the fair shares of `limit` that the provider's remaining quota allows, in
+    /// thousandths.
     fn allowed_part(&self, limit: &Limit, now: Timestamp) -> u64 {
         let (first, second) = match (limit.id.unit, limit.count) {
             (Unit::Requests, _) => (self.requests, self.requests),

@@ -15,20 +15,23 @@ use super::round::{
     Floors, MAX_HEADROOM, MIN_HEADROOM, Round, Sample, TenantState, assign_shares, fraction,
 };
 
-/// The time constants of demand and of the largest request, in windows.
+/// The time constants with which the measured demand and the size of the largest request decay, in lengths of
+/// the limit's window.
 const DEMAND_MEMORY: f64 = 0.5;
 const SIZE_MEMORY: f64 = 2.0;
 
-/// The headroom holds this many of the largest requests of tenants that are not paced.
+/// The headroom is the capacity kept free for unpaced tenants, the teams or keys that are not throttled to
+/// their shares. It holds this many of their largest requests.
 const HEADROOM_REQUESTS: f64 = 2.0;
 
-/// The number of requests that the headroom holds on a limit of requests, where each has the size 1.
+/// The number of requests for which capacity is kept free on a limit of requests, where each has the size 1.
 const HEADROOM_EQUAL_REQUESTS: f64 = 4.0;
 
 /// The most that is kept free for one very large request, as a fraction of the limit.
 const MAX_REQUEST_ROOM: f64 = 0.25;
 
-/// The rate that always stays available to unpaced tenants, as a fraction of the limit per window.
+/// The rate that always stays available to teams or keys that are not throttled to their shares, as a
+/// fraction of the limit per window.
 pub(super) const PROTECTED_RATE: f64 = 0.65;
 
 /// The time over which the spare amount is handed out, in windows.
@@ -38,14 +41,15 @@ const RELEASE_TIME: f64 = 0.033;
 /// would compete at the headroom, where the fastest client wins.
 const STEADY_SPARE: f64 = 0.015;
 
-/// The fastest refill of all buckets together, in limits per window. Without a bound, a burst would
-/// repeat whenever it leaves the window.
+/// The fastest refill of all tenants' token buckets together, as a multiple of the limit per window. Without
+/// a bound, a burst would repeat whenever it leaves the window.
 const MAX_REFILL_RATE: f64 = 1.5;
 
 /// By how many percent a tenant's refill grows for each percent of its share that it lacks.
 const DEFICIT_GAIN: f64 = 4.0;
 
-/// The size of a bucket, as a fraction of the share. It saves credit for clients that back off.
+/// The size of a throttled tenant's token bucket, as a fraction of its share. The bucket saves credit for
+/// clients that back off.
 const BUCKET_DEPTH: f64 = 0.25;
 
 /// Pacing begins this many standard deviations of random arrivals above the share, but at most
@@ -57,7 +61,7 @@ const MAX_TOLERANCE: f64 = 0.3;
 /// more than it gets, and must stay paced.
 const PACING_ENDS: f64 = 0.8;
 
-/// The least credit of a tenant that is not paced, as a fraction of its share.
+/// The least that a team or key may take while it is not throttled, as a fraction of its share.
 const MIN_CREDIT: f64 = 0.06;
 
 /// The largest fraction of a limit that `foreign_usage` removes from the shares, so that local tenants keep
@@ -99,7 +103,8 @@ pub(super) fn measure(tenant: &mut TenantState, sample: &Sample, elapsed: f64) {
     local.is_backlogged = tenant.is_paced && wants_more;
 }
 
-/// Decides which tenants are paced, and gives each its credit until the next round.
+/// Decides which tenants are paced (throttled to their shares), and sets how much each may take until the
+/// shares are next computed.
 pub(super) fn divide(round: &Round, window: &Window, tenants: &mut [&mut TenantState]) -> Floors {
     let headroom = headroom(round.amount, tenants);
     let foreign_usage = window.foreign_usage.min(round.amount * MAX_FOREIGN_USAGE);
@@ -204,8 +209,8 @@ fn bucket_depth(tenant: &TenantState) -> f64 {
     tenant.share * tenant.local_fraction() * BUCKET_DEPTH
 }
 
-/// Returns what the buckets of all nodes get in this round. `paced_rate` is what the shares of paced
-/// tenants add up to.
+/// Returns the credit to add now to the token buckets of all nodes together. `paced_rate` is the sum of the
+/// shares of the throttled tenants.
 fn total_refill(round: &Round, window: &Window, floor: f64, paced_rate: f64) -> f64 {
     let elapsed = round.elapsed / window.length;
     // The feedback loop would oscillate if it released the spare amount in less than two rounds.

@@ -15,7 +15,8 @@ pub struct Tenant {
     pub name: Arc<str>,
 }
 
-/// A tenant's part of a limit on all nodes. Amounts are moving averages per window, or concurrent requests.
+/// A team's or key's part of a fair limit on all nodes. Amounts are moving averages per window, or concurrent
+/// requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantShare {
     pub tenant: Tenant,

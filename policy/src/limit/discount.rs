@@ -22,17 +22,18 @@ use crate::limit::{Enforcement, Limit};
 use crate::scope::Unit;
 use crate::time::Timestamp;
 
-/// The slack of an eventual budget is its amount divided by this number.
+/// An eventual budget may be exceeded by its amount divided by this number. That margin is its slack.
 const BUDGET_PARTS: u64 = 10;
 
-/// The slack of a token limit is its amount divided by this number. It is larger than a budget's slack,
-/// because excess tokens soon leave the window.
+/// An eventual token limit may be exceeded by its amount divided by this number. This slack is larger than a
+/// budget's, because excess tokens soon leave the window.
 const TOKEN_LIMIT_PARTS: u64 = 4;
 
 /// The assumed speed of a model. Output that it cannot write within one window counts in later ones.
 const OUTPUT_TOKENS_PER_SECOND: u64 = 100;
 
-/// The discounts of this node's running requests on one counter.
+/// Sums the discounts on one counter: the parts of their worst-case usage that this node's running requests
+/// have not reserved.
 #[derive(Debug, Default)]
 pub(crate) struct Discounts {
     total: AtomicU64,
@@ -42,7 +43,7 @@ pub(crate) struct Discounts {
 /// The amount that one request reserves on one limit. Dropping it frees its discount for other requests.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
-    /// The worst case less the discount.
+    /// The reserved amount: the most that the request can use, less the part that it need not reserve.
     pub(crate) amount: u64,
     pub(crate) discount: u64,
     /// The amount that the expected cache reads save, in the limit's unit.
@@ -106,8 +107,8 @@ impl Limit {
         }
     }
 
-    /// Computes the amount to reserve for `demand`. Its discount is taken from this node's part of the slack,
-    /// as far as that lasts.
+    /// Computes the amount to reserve for `demand`. It is less than the worst case as long as this node's
+    /// part of the slack lasts, which is the margin by which the limit may be exceeded.
     pub(crate) fn hold(&self, demand: &Demand, now: Timestamp) -> Hold {
         let mut hold = Hold::whole(self.worst_case(demand));
         let wanted = self.wanted_discount(demand, hold.amount);
@@ -133,7 +134,8 @@ impl Limit {
         self.amount_if_alone(demand, amount, now)
     }
 
-    /// Returns `amount`, lowered towards what the limit has left if nothing else is reserved.
+    /// Returns `amount` if another request has a reservation. Otherwise lowers it to what the limit has left,
+    /// but not below the smallest reservation with which `demand` is admitted.
     pub(crate) fn amount_if_alone(&self, demand: &Demand, amount: u64, now: Timestamp) -> u64 {
         let counter = self.seen_counter();
         let level = counter.level(now);
@@ -151,7 +153,8 @@ impl Limit {
         }
     }
 
-    /// Returns this node's part of the slack. All nodes have equal parts, so a discount needs no message.
+    /// Returns this node's part of the margin by which the limit may be exceeded. All nodes have equal parts,
+    /// so they need no messages to use it.
     fn own_slack(&self, now: Timestamp) -> u64 {
         slack(self.id.unit, self.amount_at(now)) / self.table().nodes()
     }
@@ -166,7 +169,7 @@ fn slack(unit: Unit, amount: u64) -> u64 {
 }
 
 impl Hold {
-    /// A hold without a discount.
+    /// Creates a hold that reserves the full `amount`, and so uses none of the limit's slack.
     pub(crate) fn whole(amount: u64) -> Self {
         Self {
             amount,
@@ -176,7 +179,8 @@ impl Hold {
         }
     }
 
-    /// Lowers the amount by a further discount, even beyond the slack.
+    /// Lowers the reserved amount to `amount`. The difference counts as a discount (worst-case usage that is
+    /// not reserved), even if the limit's slack is used up.
     pub(crate) fn lower_to(&mut self, amount: u64, counter: &Arc<Counter>) {
         let more = self.amount.saturating_sub(amount);
         if more > 0 {
@@ -193,7 +197,7 @@ impl Hold {
         self.discount += more;
     }
 
-    /// The part of the discount that was given for cache reads.
+    /// Returns the amount that was left unreserved because cache reads are expected.
     pub(crate) fn cache_discount(&self) -> u64 {
         self.cache_saving.min(self.discount)
     }

@@ -7,7 +7,8 @@
 use super::{PartialPrice, PartialRates, PerMillion, Price, RateTable, Rates};
 
 impl PartialPrice {
-    /// The price with every omitted part taken from `listed`. A price of nothing but zeros stays free.
+    /// Returns this price with every omitted part derived from `listed`, the model's entry in the price list.
+    /// A price of nothing but zeros stays free.
     #[must_use]
     pub fn complete_from(&self, listed: &Price) -> Price {
         let stated = self.complete();

@@ -23,7 +23,7 @@ const MILLION: u128 = 1_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PerMillion(pub u64);
 
-/// A price for each bucket of usage.
+/// A price for each kind of usage, such as input tokens, cache reads or web searches.
 pub type Rates = Buckets<PerMillion>;
 
 /// A multiplier in millionths: 1.1 is 1,100,000.
@@ -79,7 +79,8 @@ pub struct Quote {
 /// Batches cost half at every provider that has them.
 const BATCH: (&str, PriceMultiplier) = ("batch", PriceMultiplier(500_000));
 
-/// The service tiers of OpenAI's background responses, named after their deadline, with their discounts.
+/// The service tiers of OpenAI's background responses, named after their deadline, with their price
+/// multipliers.
 const COMPLETION_WINDOWS: [(&str, PriceMultiplier); 2] = [
     ("background_2h", PriceMultiplier(700_000)),
     ("background_8h", PriceMultiplier(600_000)),

@@ -42,19 +42,20 @@ use crate::virtual_key::VirtualKey;
 #[must_use]
 #[derive(Debug)]
 pub struct Reservation {
-    /// The reservations on limits that apply regardless of the upstream choice.
+    /// The reservations on limits that apply whichever model serves the request.
     common: ReservationSet,
-    /// The reservations on the limits of the current upstream choice; empty after `move_to` fails.
+    /// The reservations on the limits of the model that is being tried and of its provider; empty after
+    /// `move_to` fails.
     choice: ReservationSet,
     /// Reserved for the latest retry, on the request limits of the provider and the model.
     retry: Option<ReservationSet>,
-    /// Charges of earlier upstream choices.
+    /// The charges to the limits of the models that the request has tried and left.
     charges: Vec<Charge>,
     /// Refusals by shadow limits since the last `take_shadowed`.
     shadowed: Vec<Rejection>,
     /// The usage of attempts that failed without a response.
     spent: Amounts,
-    /// The part of `spent` that belongs to the current choice.
+    /// The part of `spent` that belongs to the model that is being tried.
     spent_here: Amounts,
     admitted_at: Timestamp,
 }
@@ -123,7 +124,8 @@ impl Reservation {
         }
     }
 
-    /// Admits the request, or rejects it provisionally if a reservation still needs a claim.
+    /// Admits the request, unless the peers must first confirm one of its reservations. The rejection then
+    /// lists the amounts to ask them for.
     pub(crate) fn confirm(
         self,
         claims: &ClaimState,
@@ -178,8 +180,8 @@ impl Reservation {
         Ok(())
     }
 
-    /// Adds the usage of a failed attempt at the current choice. It stays charged to this choice, even if the
-    /// request moves to another.
+    /// Adds the usage of a failed attempt at the current model. It stays charged to the limits of that model
+    /// and its provider, even if the request fails over to another.
     pub fn add_spent(&mut self, tokens: CountedTokens, cost: NanoUsd) {
         self.spent = self.spent.plus(tokens, cost);
         self.spent_here = self.spent_here.plus(tokens, cost);

@@ -46,7 +46,7 @@ pub enum RouteRefusal {
     /// choose instead.
     #[error("the virtual key may not use the model")]
     ModelNotAllowed,
-    /// Every choice uses another wire protocol.
+    /// The providers of all candidate models use another wire protocol than the endpoint.
     #[error("no provider of the model serves this endpoint")]
     NoCompatibleProvider,
     /// The remaining choices have no known price, so they are not served.
@@ -104,7 +104,7 @@ impl fmt::Debug for DemandEstimator<'_> {
     }
 }
 
-/// One upstream to try.
+/// A model of one provider that may serve a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub model: ModelId,
@@ -115,7 +115,7 @@ pub struct Choice {
 /// The result of evaluating one rule for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleOutcome {
-    /// The rule matched. It decides, unless a later rule of its chain matches.
+    /// The rule matched. It decides the route, unless it sets `chain` and another rule matches afterwards.
     Matched,
     /// The rule matched, but it is a shadow rule, so the match is only reported.
     Shadowed,
@@ -123,7 +123,7 @@ pub enum RuleOutcome {
     NotMatched,
     /// The rule's condition could not be evaluated, which counts as no match.
     Failed(String),
-    /// The rule matched, but the chain is too long. The previous rule decides.
+    /// The rule matched, but too many rules with `chain` have matched before it. The previous rule decides.
     DepthExceeded,
 }
 
@@ -134,7 +134,7 @@ pub struct RuleStep {
     pub outcome: RuleOutcome,
 }
 
-/// Why a choice is left out.
+/// Why routing leaves out a model that might have served a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
     /// The provider does not exist, or does not have the model.

@@ -90,7 +90,8 @@ fn by_weight(
     weighted.into_iter().map(|(id, _)| id).collect()
 }
 
-/// Sorts by nearness, the nearest first. The sort is stable.
+/// Sorts the models by their provider's region: the node's own region first, then unknown regions, then other
+/// regions. The sort is stable.
 pub(super) fn nearest_first(snapshot: &Snapshot, ids: &mut [ModelId]) {
     if snapshot.is_regional() {
         ids.sort_by_key(|id| snapshot.nearness(*id));
@@ -98,7 +99,7 @@ pub(super) fn nearest_first(snapshot: &Snapshot, ids: &mut [ModelId]) {
 }
 
 impl<'a> ResolvedModel<'a> {
-    /// Every choice, without checking the allow-list.
+    /// Returns every model that the name stands for, without checking the key's allow-list.
     pub(super) fn choices(&self) -> &'a [ModelId] {
         self.choices
     }

@@ -19,18 +19,18 @@ use crate::scope::Unit;
 use crate::snapshot::Snapshot;
 use crate::virtual_key::VirtualKey;
 
-/// How many rules of a chain may decide one after the other.
+/// The most rules that may redirect one request in turn. A rule with `chain` has the rules evaluated again.
 const MAX_CHAIN: u64 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct RuleDecision {
-    /// `None` when no rule decided.
+    /// The models that the deciding rule selects, or its refusal; `None` if no rule decided.
     pub(super) outcome: Option<Result<Vec<Choice>, RouteRefusal>>,
     pub(super) trace: Vec<RuleStep>,
     pub(super) skipped: Vec<SkippedChoice>,
 }
 
-/// The requested model at one step of a chain.
+/// The model that the rules see as requested. A matching rule with `chain` replaces it with its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RequestedModel<'a> {
     /// The provider's name; empty for any provider that has the model.
@@ -50,7 +50,7 @@ struct RuleEvaluator<'a> {
     choices: Vec<Choice>,
 }
 
-/// The models that `state` refers to, without checking the allow-list.
+/// Returns the models that the provider and model name in `state` stand for, without checking the allow-list.
 fn models_of(snapshot: &Snapshot, state: RequestedModel<'_>) -> Vec<ModelId> {
     // `provider/model` is that model, even if an alias has the same name.
     if let Some(one) = snapshot.model_of(state.provider, state.model) {
@@ -69,7 +69,8 @@ fn models_of(snapshot: &Snapshot, state: RequestedModel<'_>) -> Vec<ModelId> {
         .collect()
 }
 
-/// The models that `state` refers to and that the key may use for the request.
+/// Returns the models that the names in `state` stand for, if the key may use them and they can serve the
+/// endpoint.
 fn open_choices(
     snapshot: &Snapshot,
     key: &VirtualKey,
@@ -281,7 +282,8 @@ impl<'a> RuleEvaluator<'a> {
         }
     }
 
-    /// Adds the usable models of `state` in their default order.
+    /// Adds the usable models that the names in `state` stand for, in their default order. `pinned` is the
+    /// credential that the rule requires, if any.
     fn add(&mut self, state: RequestedModel<'a>, pinned: Option<&Arc<str>>) {
         let models = models_of(self.snapshot, state);
         if models.is_empty() {

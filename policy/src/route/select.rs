@@ -8,13 +8,14 @@
 //! For example, the weights 1, 3 and 6 get 10 %, 30 % and 60 % of the conversations. If the third candidate
 //! fails, its conversations go to the other two in the ratio 1 to 3.
 
-/// What selection knows of a candidate.
+/// The rank, ID and weight of one candidate: a rule target, provider, credential or endpoint.
 pub(super) struct Entry<R> {
     /// Only the candidates with the lowest rank are considered.
     pub(super) rank: R,
     /// The candidate's ID. It must be equal on every node, and independent of the other candidates.
     pub(super) id: u64,
-    /// The candidate's share of the seeds. If all candidates of a rank have the weight 0, the first one wins.
+    /// The candidate's relative chance of being selected. If all candidates of a rank have the weight 0, the
+    /// first one wins.
     pub(super) weight: u64,
 }
 

@@ -67,7 +67,8 @@ pub(super) struct IndexedBase {
     pub(super) tool_groups: HashMap<Arc<str>, Vec<ToolPattern>>,
     pub(super) tool_servers: BTreeMap<Arc<str>, ToolServer>,
     pub(super) region: Option<Arc<str>>,
-    /// The nearness of each provider, by `ProviderId`; empty if regions do not affect the order.
+    /// Whether each provider is in the node's region, by `ProviderId`; empty if regions do not affect the
+    /// order.
     pub(super) nearness: Vec<Nearness>,
 }
 

@@ -65,7 +65,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns a snapshot with a new base and the keys of this snapshot.
+    /// Returns a snapshot with the virtual keys of this snapshot, and all other configuration from `parts`.
     #[must_use]
     pub fn with_base(&self, revision: u64, parts: BaseConfig) -> Self {
         Self {
@@ -162,7 +162,6 @@ impl Snapshot {
         &self.base.models[id.0 as usize]
     }
 
-    /// The provider with this name.
     #[must_use]
     pub fn provider_named(&self, name: &str) -> Option<ProviderId> {
         self.base.provider_names.get(name).copied()
@@ -196,13 +195,11 @@ impl Snapshot {
         scopes.map_or(&[], Vec::as_slice)
     }
 
-    /// The team with this name.
     #[must_use]
     pub fn team(&self, name: &str) -> Option<&Team> {
         self.base.teams.get(name)
     }
 
-    /// The customer with this name.
     #[must_use]
     pub fn customer(&self, name: &str) -> Option<&Customer> {
         self.base.customers.get(name)
@@ -253,7 +250,6 @@ impl Snapshot {
         self.base.tool_groups.get(name)
     }
 
-    /// The MCP server with this name.
     #[must_use]
     pub fn tool_server(&self, name: &str) -> Option<&ToolServer> {
         self.base.tool_servers.get(name)
@@ -276,7 +272,7 @@ impl Snapshot {
         !self.base.nearness.is_empty()
     }
 
-    /// How near the provider of a model is.
+    /// Returns whether the model's provider is in the node's region, in another one, or in an unknown one.
     #[must_use]
     pub fn nearness(&self, id: ModelId) -> Nearness {
         let provider = usize::from(self.model(id).provider.0);
@@ -381,7 +377,8 @@ impl Snapshot {
         self.keys.by_hash(hash)
     }
 
-    /// The key with this name.
+    /// Returns the key with this name, even if it is not valid. A key with a template is built and then
+    /// cached.
     #[must_use]
     pub fn key_named(&self, name: &str) -> Option<&Arc<VirtualKey>> {
         self.keys.named(name)
@@ -405,7 +402,8 @@ impl Snapshot {
         self.keys.after(name)
     }
 
-    /// The identities of all keys. Snapshots share the `Arc` until a key with identities changes.
+    /// Returns the workload identities whose tokens authenticate as keys. Snapshots share the `Arc` until a
+    /// key with identities changes.
     #[must_use]
     pub fn identities(&self) -> &Arc<IdentityIndex> {
         &self.keys.identities
@@ -416,7 +414,6 @@ impl Snapshot {
         self.keys.len()
     }
 
-    /// Returns true if this hash is revoked.
     #[must_use]
     pub fn is_revoked(&self, hash: &KeyHash) -> bool {
         self.keys.is_revoked(hash)

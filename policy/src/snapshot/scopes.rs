@@ -44,7 +44,8 @@ impl Snapshot {
         }
     }
 
-    /// The keys whose access follows from a person's groups, sorted by name.
+    /// Returns the keys that belong to `person` and get their access from that person's groups, sorted by
+    /// name.
     pub fn keys_of_person<'a>(
         &'a self,
         person: &'a str,

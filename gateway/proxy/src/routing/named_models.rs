@@ -24,7 +24,7 @@ use policy::{
 use crate::limits::demand::RequestProfile;
 use crate::reply::error_reply::{ErrorReason, ErrorReply, truncated_name};
 
-/// The additional models of a request, and what it states for them.
+/// The models that a provider runs besides the requested one, and the request's settings for them.
 #[derive(Clone, Copy)]
 pub(crate) struct NamedModels<'a> {
     pub named: &'a [Box<str>],
@@ -48,7 +48,7 @@ static ASSUMED_CHOICE: LazyLock<Price> = LazyLock::new(|| {
     })
 });
 
-/// Keeps only the values of unknown `model` fields that name a configured or listed model.
+/// Drops the values of `model` in unknown request fields, unless they name a configured or listed model.
 ///
 /// # Errors
 /// The request names too many models.
@@ -90,7 +90,7 @@ fn at_provider<'a>(
     named.chain(adds_default.then_some(DEFAULT_IMAGE_MODEL))
 }
 
-/// Keeps only choices whose provider may run every named model for this key.
+/// Keeps only the candidate models whose provider may run every additional model for this key.
 ///
 /// # Errors
 /// No choice is left: the refusal names the model.
@@ -171,8 +171,8 @@ pub(crate) fn routed_price<'a>(
         .unwrap_or(&ASSUMED_CHOICE)
 }
 
-/// Adds one response of each additional model, and the fees of the searches, to the demand of a request
-/// for `model`. A router may run the most expensive model of its provider.
+/// Adds one response of each additional model, and the web search fees, to the estimated usage of a request
+/// for `model`. A model router, such as Azure's, may run the most expensive model of its provider.
 pub(crate) fn add_demand(
     live: &LiveConfig,
     model: &Model,
@@ -218,7 +218,7 @@ pub(crate) fn add_demand(
     demand.cost = demand.cost.max(demand.strict_cost.min(NanoUsd(1)));
 }
 
-/// Calls [`add_demand`] for each candidate.
+/// Adds the additional models and the search fees to each candidate's estimate, as [`add_demand`] does.
 pub(crate) fn add_to_candidates(
     live: &LiveConfig,
     named: NamedModels<'_>,
@@ -244,7 +244,7 @@ fn escapes_limits(live: &LiveConfig, main: &Model, name: &str) -> bool {
     !is_named(&main) && entries.any(is_limited)
 }
 
-/// Returns true if a limit with `models` covers the named model, but not `main`.
+/// Returns true if a limit for certain `models` covers the model `name`, but not the requested model `main`.
 pub(crate) fn escapes_limit_by_model(
     live: &LiveConfig,
     key: &VirtualKey,

@@ -11,8 +11,8 @@ use crate::state::context::CallContext;
 const NOT_SERVING: &str = "its provider does not serve this endpoint";
 const NOT_AT_SITE: &str = "this node cannot use its provider";
 
-/// Returns the upstream choices for a model, and records the matched rules and skipped choices. With
-/// `is_translated`, providers with another protocol are choices too.
+/// Returns the models that may serve a request for `model`, and records the matched rules and the skipped
+/// models. With `is_translated`, the models of providers with another protocol are included.
 pub(crate) fn find_route(
     call: &CallContext,
     input: &RuleInput<'_>,
@@ -51,8 +51,8 @@ pub(crate) fn find_route(
     Ok(routed)
 }
 
-/// Returns the choices of a request in a reproducible order, by drawing weights with a fixed seed. It
-/// updates no metrics or logs.
+/// Returns the models that may serve a request, in a reproducible order: the selection by weight uses a fixed
+/// seed. It updates no metrics or logs.
 pub(crate) fn configured_order(
     call: &CallContext,
     input: &RuleInput<'_>,

@@ -11,7 +11,7 @@ use crate::limits::demand::{self, RequestProfile};
 use crate::routing::named_models::{self, NamedModels};
 use crate::state::context::CallContext;
 
-/// Returns the demand at `model` of a request whose body has `facts`.
+/// Estimates the tokens and cost of a request if `model` serves it. `facts` describes the request's body.
 pub(crate) fn of_request(call: &CallContext, facts: &RequestFacts, model: ModelId) -> Demand {
     of_profile(
         call,
@@ -21,7 +21,7 @@ pub(crate) fn of_request(call: &CallContext, facts: &RequestFacts, model: ModelI
     )
 }
 
-/// Like `of_request`, for a request of a batch, which has a profile of its own.
+/// Like `of_request`, but takes the sizes from `profile`, which describes one request of a batch.
 pub(crate) fn of_profile(
     call: &CallContext,
     profile: &RequestProfile,
@@ -36,7 +36,7 @@ pub(crate) fn of_profile(
     estimate(&call.live, predictor, key, profile, named, model)
 }
 
-/// Returns the demand at `model` as admission estimates it, but without reading the body again.
+/// Estimates a request's tokens and cost at `model` as admission does, but without reading the body again.
 pub(crate) fn estimate(
     live: &LiveConfig,
     predictor: &UsagePredictor,
@@ -52,8 +52,8 @@ pub(crate) fn estimate(
     demand
 }
 
-/// Returns the profile after the `parameters` of a model; `None` if it has none. They are applied to a
-/// chat request with the same numbers.
+/// Returns the request's profile as the model's configured `parameters` change it; `None` if there are none.
+/// They are applied to a stand-in chat request with the same `max_tokens` and `n`.
 pub(crate) fn with_parameters(
     live: &LiveConfig,
     profile: &RequestProfile,

@@ -52,7 +52,6 @@ impl<'a> RuleInput<'a> {
 }
 
 impl RuleFields<'_> {
-    /// The query's parameters.
     pub(crate) fn params(&self) -> Vec<(&str, &str)> {
         let pairs = self.params.iter();
         pairs.map(|(name, value)| (&**name, &**value)).collect()

@@ -41,7 +41,7 @@ use crate::state::timeline::Phases;
 pub(crate) struct Outcome {
     /// The model or tool, as the caller named it.
     pub model: Option<String>,
-    /// The routing rule that decided.
+    /// The name of the routing rule that selected the candidate models, if one did.
     pub rule: Option<Arc<str>>,
     pub stream: bool,
     /// The kind of stored object that the request is about.
@@ -175,7 +175,7 @@ impl RequestGuard {
         self.count_running();
     }
 
-    /// Reports the slots of the reservation to their queues. Call it whenever the reservation has moved.
+    /// Counts the request as running in the queues of its `concurrent` limits. Call it whenever they change.
     pub(crate) fn count_running(&mut self) {
         if let (Some(reservation), Some(caller)) = (&self.reservation, &self.caller) {
             self.running =

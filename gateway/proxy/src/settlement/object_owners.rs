@@ -20,7 +20,7 @@ use crate::intake::auth::CallerIdentity;
 /// How long an owner is remembered after an object's last use: the providers' 30 days, plus one.
 const REMEMBERED_FOR: Duration = Duration::from_secs(31 * 86_400);
 
-/// Where and by whom objects were used.
+/// The caller, provider and time of a request that uses stored items, containers or vector stores.
 pub(crate) struct ObjectUse<'a> {
     pub(crate) live: &'a LiveConfig,
     pub(crate) caller: &'a CallerIdentity,

@@ -41,7 +41,7 @@ pub(crate) struct JobDetails {
     /// The models that the job's image tool may run. Earlier versions store all additional models.
     #[serde(default, rename = "named_models")]
     pub(crate) image_models: Vec<Box<str>>,
-    /// The tier that applies if the response reports the standard one.
+    /// The requested background tier, such as `background_2h`, in case the response reports the standard one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) completion_window: Option<Box<str>>,
     /// The expected prompt tokens. They and `output_tokens` are charged if no usage is reported.
@@ -55,13 +55,13 @@ pub(crate) struct JobDetails {
     pub(crate) batch: Option<BatchEstimate>,
 }
 
-/// The jobs that this node watches.
+/// The batches and background responses that this node polls until they end.
 #[derive(Debug, Default)]
 pub struct PendingJobs {
     table: Mutex<JobTable>,
 }
 
-/// The id and the owner of an object.
+/// The id and the owner of a job's stored object, which is a batch or a background response.
 type JobKey = (String, String);
 
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ struct WatchedJob {
     is_polled: bool,
 }
 
-/// One job, without its reservation.
+/// A batch or background response that awaits settlement. The table keeps its reservation separately.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
     pub(crate) object: Arc<StoredObject>,
@@ -98,7 +98,7 @@ impl JobDetails {
         }
     }
 
-    /// Returns the text for the store.
+    /// Returns these details as JSON, for `StoredObject::job`.
     pub(crate) fn to_text(&self) -> Option<String> {
         serde_json::to_string(self).ok()
     }

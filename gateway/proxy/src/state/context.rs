@@ -42,7 +42,7 @@ pub(crate) struct RequestContext {
     held_bytes: HeldBytes,
     /// Counts the request as in flight until its account is settled.
     in_flight: Option<GaugeGuard>,
-    /// True for a subrequest, which has its origin from its parent.
+    /// True for a subrequest, which inherits the request id, client and trace of its parent.
     pub(crate) is_child: bool,
     /// True for a round of a tool loop, which must not get the tools a second time.
     pub(crate) is_round: bool,
@@ -86,7 +86,7 @@ impl RequestContext {
         }
     }
 
-    /// The context of a round of a tool loop. It also inherits the caller, whose key is checked again.
+    /// Creates the context of one model call in a tool loop. It inherits the caller, whose key is rechecked.
     pub(crate) fn round(&self, is_first: bool) -> Self {
         let mut round = Self::child(&self.services, &self.origin);
         round.is_round = true;

@@ -29,8 +29,8 @@ pub struct ProxyRequest {
     pub(crate) guard: Option<Box<RequestGuard>>,
 }
 
-/// What the hooks find out about a request to a model, in their order. It is freed as soon as a
-/// provider responds, because a stream may last for minutes.
+/// What the hooks find out about a request to a model, in the order in which they run. It is freed as soon as
+/// a provider responds, because a stream may last for minutes.
 #[derive(Default)]
 pub(crate) struct ModelRequest {
     pub path_model: Option<PathModel>,
@@ -43,8 +43,8 @@ pub(crate) struct ModelRequest {
     pub facts: Option<RequestFacts>,
     /// The provider account that has the stored objects which the request refers to.
     pub holder: Option<ObjectHolder>,
-    /// The conversation that keeps the request at one target. It is computed only if there are several
-    /// targets; an inner `None` means that the target is drawn at random.
+    /// The request's conversation, whose turns all go to the same upstream. It is computed only if there are
+    /// several upstreams; an inner `None` means that one is drawn at random.
     pub affinity: OnceLock<Option<Conversation>>,
     pub route: Option<RouteDecision>,
     pub plan: Option<UpstreamPlan>,
@@ -99,7 +99,7 @@ impl ModelRequest {
         affinity::conversation(&self.body, &self.facts.as_ref()?.index, session)
     }
 
-    /// Returns the conversation that selects a target. Only the first call counts the request.
+    /// Returns the conversation that keeps the request at one upstream. Only the first call classifies it.
     pub(crate) fn find_affinity(&self, call: &CallContext) -> Option<Conversation> {
         *self.affinity.get_or_init(|| {
             let mut upstreams = call.live.upstreams.iter();

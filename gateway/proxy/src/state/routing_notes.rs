@@ -7,16 +7,16 @@ use cluster_store::SkippedChoice;
 use parking_lot::Mutex;
 use policy::{ModelId, Snapshot};
 
-/// The maximum number of skipped choices in a usage record. Further ones appear only in the debug log.
+/// The maximum number of skipped models in a usage record. Further ones appear only in the debug log.
 const MAX_SKIPPED: usize = 16;
 
-/// The notes of one request. Only its own task uses them, so the lock is never contended.
+/// The routing rule and skipped models of a request. Only its own task uses them, so the lock is uncontended.
 #[derive(Debug, Default)]
 pub(crate) struct RoutingNotes(Mutex<Routing>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
-    /// The routing rule that selected the request's choices.
+    /// The name of the routing rule that selected the candidate models, if one did.
     pub(crate) rule: Option<Arc<str>>,
     pub(crate) skipped: Vec<SkippedChoice>,
 }
@@ -26,7 +26,7 @@ impl RoutingNotes {
         self.0.lock().rule = rule;
     }
 
-    /// Notes that a choice was skipped. `why` must not quote the request, because it is logged and stored.
+    /// Notes that a model was skipped. `why` must not quote the request, because it is logged and stored.
     pub(crate) fn skip(&self, request_id: &str, choice: String, why: impl Display) {
         let why = why.to_string();
         tracing::debug!(request_id, choice, why, "a choice is skipped");

@@ -47,9 +47,9 @@ pub struct Services {
     pub held_bytes: AtomicU64,
     /// Requests that wait for a limit.
     pub queues: WaitQueues,
-    /// The leases of strict limits, in a cluster.
+    /// Obtains leases, the parts of strict limits that this node may use. Present only in a cluster.
     pub leases: Option<cluster::LeaseClient>,
-    /// The claims to eventual limits, in a cluster.
+    /// Asks the peers before a request exceeds this node's part of an eventual limit, in a cluster.
     pub claims: Option<cluster::ClaimClient>,
     /// The link to the hub, if this node is an edge site.
     pub site: Option<Arc<cluster::site::Site>>,

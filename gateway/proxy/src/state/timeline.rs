@@ -17,7 +17,7 @@ use cluster_store::{Phase, TimelineStep};
 use gateway_net::clock;
 use parking_lot::Mutex;
 
-/// The most attempts with their own steps, as in a usage record. Later ones add to the last.
+/// The most attempts that get their own steps, as in a usage record. Later attempts extend the last one.
 const MAX_ATTEMPTS: usize = 16;
 
 /// The initial capacity: the number of steps of a request with one attempt and no waits.

@@ -121,7 +121,7 @@ pub struct FinishedRequest {
     /// The end user.
     pub user: Option<Arc<str>>,
     pub tags: Tags,
-    /// The routing rule that decided.
+    /// The name of the routing rule that selected the candidate models, if one did.
     pub rule: Option<Arc<str>>,
     /// The model that the client asked for.
     pub model: String,

@@ -23,7 +23,8 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrowthMark(u64);
 
-/// The growth of one counter on this node, and the claims to it.
+/// Tracks how much of this node's usage of a counter the peers know, and how much all nodes have claimed
+/// (asked their peers to confirm).
 #[derive(Debug, Default)]
 pub(super) struct Growth {
     current: AtomicU64,
@@ -97,8 +98,8 @@ impl Counter {
         growth.confirmed.store(known.0, Ordering::Release);
     }
 
-    /// Sets the sum of all open claims. Cells that are read after this call include every request that was
-    /// admitted without seeing these claims.
+    /// Sets the sum of the amounts that nodes are currently asking their peers to confirm. Usage that is read
+    /// after this call includes every request that was admitted without seeing this sum.
     pub fn set_claimed(&self, amount: u64) {
         self.cluster_state().growth.set_claimed(amount);
     }
@@ -113,7 +114,7 @@ impl Counter {
         if nodes == 0 || is_own() { 0 } else { nodes }
     }
 
-    /// Returns true if `amount`, which was just reserved, needs no claim.
+    /// Returns true if this node may admit `amount`, which was just reserved, without asking its peers.
     pub(crate) fn is_within_own_part(&self, amount: u64, bound: Bound, now: Timestamp) -> bool {
         let nodes = self.claiming_nodes(bound);
         if nodes == 0 {
@@ -126,7 +127,8 @@ impl Counter {
         let unconfirmed = mark(&growth.current).above(mark(&growth.confirmed));
         let unconfirmed = unconfirmed.max(amount);
         let known = self.total(now).saturating_sub(unconfirmed);
-        // A claim is granted in full, so it comes out of the half that own parts are taken from.
+        // A claim is granted in full, so it reduces the half of the free amount that the nodes may admit
+        // without asking.
         let half = (bound.amount.saturating_sub(known) / 2).saturating_sub(claimed);
         unconfirmed.saturating_mul(nodes) <= half
     }

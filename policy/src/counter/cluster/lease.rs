@@ -103,8 +103,9 @@ impl Counter {
             && handle.is_some_and(|handle| handle.tracker.requires_leases(self.id.unit))
     }
 
-    /// The highest own total that leases or claims can allow. Reservations on other nodes do not lower it,
-    /// because they may have ended since this node heard of them.
+    /// Returns the highest usage that this node can reach if the cluster grants it leases or claims.
+    /// Reservations on other nodes do not lower it, because they may have ended since this node heard of
+    /// them.
     pub(crate) fn attainable(&self, bound: Bound, now: Timestamp) -> u64 {
         if self.id.unit == Unit::Concurrent {
             return bound.amount;
@@ -119,7 +120,8 @@ impl Counter {
         bound.amount.min(self.countable()).saturating_sub(settled)
     }
 
-    /// The highest own total that the lease allows.
+    /// Returns the highest usage, settled and reserved, that the lease allows this node; 0 without a valid
+    /// lease.
     pub(in crate::counter) fn lease_ceiling(&self, limit: u64, now: Timestamp) -> u64 {
         let Some(cluster) = self.cluster.get() else {
             return 0;

@@ -35,7 +35,7 @@ pub enum LimitMode {
     Single,
     /// Each node compares the limit with the known usage of all nodes.
     Live,
-    /// Nodes are unreachable: each node has a quota of the rest.
+    /// Some nodes are unreachable, so each node may use only its quota of what is left of the limit.
     Share,
     /// The limit is strict: nodes lease parts of it.
     Divided,

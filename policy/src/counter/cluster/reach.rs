@@ -63,7 +63,7 @@ impl Counter {
         self.quota(bound).map_or(left, |quota| left.min(quota))
     }
 
-    /// Returns the highest own total that a reservation may reach now. Unlike `own_ceiling`, it counts only
+    /// Returns how high a reservation may raise this node's usage now. Unlike `own_ceiling`, it counts only
     /// the lease that this node already holds.
     #[inline]
     pub(in crate::counter) fn reservable(&self, bound: Bound, now: Timestamp) -> u64 {

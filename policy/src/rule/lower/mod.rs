@@ -41,7 +41,7 @@ pub(super) struct Lowered {
     pub(super) entities: Vec<(ScopeKind, String)>,
 }
 
-/// The result of lowering a subexpression: its tree and its type.
+/// The result of type-checking a subexpression and converting it to a `TypedExpr`: its tree and its type.
 type Typed = Result<(TypedExpr, ValueType), RuleError>;
 
 struct Lowering<'s> {

@@ -125,7 +125,7 @@ impl RequestAccount {
         }
     }
 
-    /// The record's usage, cost and basis: the response, and the last attempt if it was abandoned.
+    /// Adds the last attempt, if it failed but is billed, to the response's usage and cost for the record.
     pub(super) fn with_abandoned(
         &self,
         response: Usage,

@@ -17,8 +17,8 @@ use crate::provider::outcome::{AttemptOutcome, Observed, Progress};
 use crate::provider::provider_error::ErrorSource;
 
 impl RequestAccount {
-    /// Records the start of an attempt. The provider counts as reached unless it turns out that
-    /// nothing was sent. A response within a realtime session has no `active` of its own.
+    /// Records the start of an attempt. The provider counts as reached unless it turns out that nothing was
+    /// sent. `active` reports to health tracking, and is `None` for a response in a realtime session.
     pub(crate) fn begin_attempt(&mut self, served: AttemptTarget, active: Option<ActiveRequest>) {
         let began = active
             .as_ref()
@@ -137,8 +137,8 @@ impl RequestAccount {
         &self.outcome
     }
 
-    /// Sets the outcome of the failure that the client gets. It may come from an earlier attempt, or from
-    /// a choice that was never tried.
+    /// Sets the outcome of the failure that the client gets. It may come from an earlier attempt, or from a
+    /// candidate model that was never tried.
     pub(crate) fn set_final_outcome(&mut self, outcome: AttemptOutcome) {
         self.outcome = AttemptOutcome {
             is_billed: self.outcome.is_billed,

@@ -21,7 +21,7 @@ pub(super) const FIRST_AFTER: Duration = Duration::from_millis(800);
 /// The `reason` in a usage record that comes from a checkpoint.
 const REASON: &str = "node_crashed";
 
-/// The checkpoints of one request.
+/// Tracks when a request next saves its usage in case of a crash, and what it saved last.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
     pub(super) due_at: Instant,

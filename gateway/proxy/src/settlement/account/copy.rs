@@ -61,7 +61,7 @@ impl RequestAccount {
         }
     }
 
-    /// Keeps the request as the guardrails of the current choice have left it.
+    /// Replaces the copied request with the body that the guardrails for the current provider have produced.
     pub(crate) fn replace_copied_request(&mut self, request: &Bytes, index: &JsonIndex) {
         if let Some(copy) = self.copy.as_mut().filter(|copy| !copy.request.is_empty()) {
             copy.request = request.clone();

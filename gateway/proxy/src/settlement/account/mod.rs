@@ -58,14 +58,14 @@ pub(crate) struct AdmittedRequest {
     /// The model's name as the client sent it.
     pub model_requested: String,
     pub stream: bool,
-    /// The routing rule that decided.
+    /// The name of the routing rule that selected the candidate models, if one did.
     pub rule: Option<Arc<str>>,
-    /// What the request needs of each upstream choice.
+    /// The models that may serve the request, each with the request's estimated usage there.
     pub candidates: Vec<Candidate>,
     /// The hash of the request's conversation. Set only for long prompts, whose cached size is remembered
     /// for the next turn.
     pub conversation: Option<u64>,
-    /// Additional models that the request names.
+    /// The models that the provider runs for this request besides the requested one.
     pub named_models: Vec<Box<str>>,
     /// The request's settings for its additional models and tools, such as speeds and the number of searches.
     pub named_terms: NamedTerms,
@@ -104,11 +104,11 @@ impl AttemptTarget {
 struct ReachedProviders {
     /// True if any provider may have received the request.
     any: bool,
-    /// True if the provider of the current choice may have received the request.
+    /// True if the provider of the model that is being tried may have received the request.
     here: bool,
 }
 
-/// The account of one admitted request.
+/// Collects the attempts, usage and cost of an admitted request until it is settled.
 #[derive(Debug)]
 pub(crate) struct RequestAccount {
     pub guard: RequestGuard,
@@ -121,16 +121,16 @@ pub(crate) struct RequestAccount {
     trail: AttemptTrail,
     /// True if the client has sent `x-tyr-attempts`, and gets the list of attempts in its response.
     pub shows_attempts: bool,
-    /// The index of the current choice in `request.candidates`.
+    /// The index in `request.candidates` of the model that is being tried.
     choice: usize,
-    /// The estimated tokens of the prompt at the current choice.
+    /// The estimated tokens of the prompt for the model that is being tried.
     prompt_estimate: Tokens,
     reach: ReachedProviders,
     /// `reach` as it was before the current attempt.
     reach_before: ReachedProviders,
     /// True from the start of an attempt until its outcome is recorded.
     in_attempt: bool,
-    /// The model has begun the response that the client gets.
+    /// True once the model has begun the response that the client gets.
     has_first_event: bool,
     outcome: AttemptOutcome,
     /// Failed attempts that were sent to a provider, which may bill them.
@@ -244,7 +244,7 @@ impl RequestAccount {
         abandoned.any(|attempt| attempt.end == EndReason::Timeout)
     }
 
-    /// The output bound that a limit has set for the current attempt, in tokens.
+    /// Returns the `max_tokens` to which a limit has lowered the current attempt, if one has.
     pub(crate) fn clamp(&self) -> Option<u64> {
         self.request.profile.clamp.of(self.served.as_ref()?.model())
     }
@@ -410,7 +410,7 @@ impl RequestAccount {
             return;
         };
         if matches!(self.first_output, FirstOutput::Awaited) {
-            // An early head must not make a stream without output look fast.
+            // The stream had no output, so use its whole duration. Early headers must not make it look fast.
             active.latency = active.began().elapsed();
         }
         let is_measured = basis == Basis::Reported || self.first_token().is_some();

@@ -25,7 +25,7 @@ pub(crate) struct RequestCost {
     pub(crate) details: Option<Box<UsageDetails>>,
 }
 
-/// What a request has stated about its model calls, and the response does not repeat.
+/// The settings of a request that affect the price of its model calls, and that the response does not repeat.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StatedTerms<'a> {
     /// The models that the request's image tool may have run.
@@ -33,7 +33,7 @@ pub(crate) struct StatedTerms<'a> {
     /// The speed that the request states. `speeds` has the speeds that it states for additional models.
     speed: Option<&'a str>,
     speeds: &'a [(Box<str>, Option<Box<str>>)],
-    /// The additional model that served in place of the requested one. It has the reported speed.
+    /// The model that served in place of the requested one. The speed in the response applies to it.
     fallback: Option<&'a str>,
 }
 
@@ -46,7 +46,7 @@ impl<'a> StatedTerms<'a> {
         }
     }
 
-    /// The terms of a call of the requested model.
+    /// Returns the requested model's price terms: as reported, but at the requested speed after a fallback.
     fn of_requested(self, reported: PriceTermsRef<'a>) -> PriceTermsRef<'a> {
         let speed = self.fallback.map_or(reported.speed, |_| self.speed);
         PriceTermsRef { speed, ..reported }
@@ -223,7 +223,7 @@ impl RequestCost {
     }
 }
 
-/// Returns the reported price terms, or the requested ones if the provider does not report that tier.
+/// Returns the reported price terms, or the requested ones for a tier that is granted but never reported.
 fn billed_terms<'a>(
     served: &AttemptTarget,
     meter: &'a Meter,
@@ -277,8 +277,8 @@ fn routed_call<'a>(
     (!usage.is_zero()).then_some((ServedBy::Named(name), *usage))
 }
 
-/// The response does not name the model of the image tool, so the most expensive one that the request
-/// may have run counts.
+/// Returns the model to charge for the image tool. The response does not name it, so this is the most
+/// expensive one that the request may have run.
 fn image_model<'a>(
     served: &AttemptTarget,
     models: &'a [Box<str>],

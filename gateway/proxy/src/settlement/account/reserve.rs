@@ -30,20 +30,20 @@ impl RequestAccount {
         }
     }
 
-    /// Returns true if a strict limit of this unit applies at the current choice.
+    /// Returns true if a strict limit of this unit applies to the request at the model that is being tried.
     pub(crate) fn has_strict_limit(&self, unit: Unit) -> bool {
         self.reservation()
             .is_some_and(|it| it.has_strict_limit(unit))
     }
 
-    /// Returns true if the current choice costs money.
+    /// Returns true if the request may cost money at the model that is being tried.
     pub(crate) fn is_paid(&self) -> bool {
         let candidate = self.request.candidates.get(self.choice);
         candidate.is_some_and(Candidate::is_paid)
     }
 
-    /// Moves the reservation to the limits of another upstream choice. Returns false if one of them has no
-    /// room. The request then reserves nothing of any choice's own limits, and may try the next choice.
+    /// Moves the reservation to the limits of the candidate model at index `choice`. Returns false if one has
+    /// no room. The request then holds only the limits common to all candidates, and may try the next one.
     pub(crate) async fn move_to(&mut self, choice: usize) -> bool {
         let Some(candidate) = self.request.candidates.get(choice) else {
             return false;
@@ -83,8 +83,8 @@ impl RequestAccount {
         self.reserve_attempt().await
     }
 
-    /// Raises the reservations for a prompt that is longer at the current choice than it was at
-    /// its admission. Returns false if a limit has no room.
+    /// Raises the reservations because the prompt for the current model has grown by `added_bytes` since
+    /// admission. Returns false if a limit has no room.
     pub(crate) async fn reserve_longer_prompt(&mut self, added_bytes: u64) -> bool {
         let candidate = self.request.candidates.get_mut(self.choice);
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {
@@ -104,7 +104,7 @@ impl RequestAccount {
         Box::pin(reserved).await.is_ok()
     }
 
-    /// Reserves a repetition at the current choice. Returns false if a limit has no room for it.
+    /// Reserves a retry at the same model. If a limit has no room, counts a skipped retry and returns false.
     pub(crate) async fn reserve_retry(&mut self) -> bool {
         let is_reserved = self.reserve_attempt().await;
         if !is_reserved && let Some(served) = &self.served {
@@ -116,8 +116,8 @@ impl RequestAccount {
         is_reserved
     }
 
-    /// Reserves another attempt at the current choice. Returns false if a limit has no room for it
-    /// beside the earlier attempts.
+    /// Reserves another attempt at the same model and provider. Returns false if a limit has no room for it
+    /// in addition to the earlier attempts.
     async fn reserve_attempt(&mut self) -> bool {
         let candidate = self.request.candidates.get(self.choice);
         let (Some(candidate), Some(reservation)) = (candidate, &mut self.guard.reservation) else {

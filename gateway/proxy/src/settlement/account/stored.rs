@@ -26,7 +26,7 @@ impl RequestAccount {
         }
     }
 
-    /// The response, if the provider keeps it.
+    /// Returns the record of the response's owner and location, if the provider stores the response.
     pub(super) fn stored_response(&self) -> Option<StoredObject> {
         if !self.request.stored.is_kept || self.is_translated {
             return None;

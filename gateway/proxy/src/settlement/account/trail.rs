@@ -76,7 +76,7 @@ impl AttemptTrail {
         }
     }
 
-    /// Records what a provider may bill for the current attempt beside the response.
+    /// Records what the provider may bill for the current attempt although it has failed.
     pub(crate) fn set_cost(&mut self, cost: NanoUsd) {
         if let Some(last) = &mut self.last {
             last.cost = cost;
