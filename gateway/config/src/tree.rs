@@ -16,7 +16,7 @@ use crate::problem::{FieldPath, Finding, PathSegment, Problem};
 #[derive(Clone, Debug)]
 pub struct ConfigNode {
     pub file: Arc<Path>,
-    /// The line, counted from 1. It is 0 for a stored entity, which `file` then names.
+    /// The line, counted from 1. For an entity from the store it is 0, and `file` holds the entity's name.
     pub line: u32,
     pub value: Value,
 }

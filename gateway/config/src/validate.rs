@@ -33,7 +33,7 @@ pub(crate) fn validate(root: &ConfigNode) -> SchemaReport {
         findings.check(&root.to_json());
         return findings.finish();
     };
-    // Validate one key at a time, because all keys as JSON would take twice the memory of the tree.
+    // Validate one virtual key at a time, because all as JSON would take twice the tree's memory.
     findings.check(&root.without(KEYS).to_json());
     for (index, key) in keys.iter().enumerate() {
         findings.first_key = index;
@@ -55,8 +55,8 @@ struct Findings<'a> {
     problems: Vec<Problem>,
     unknown: Vec<FieldPath>,
     others: bool,
-    /// The document position of the virtual key that is being checked. Each is checked alone, at
-    /// position 0.
+    /// The index in `virtual_keys` of the key that is being checked. Each key is checked in a list of its
+    /// own, so the validator always reports index 0.
     first_key: usize,
 }
 
@@ -109,7 +109,8 @@ impl<'a> Findings<'a> {
                 let name = property.as_str().unwrap_or_default();
                 self.report(&path, Finding::missing_field(name));
             }
-            // Skip a constant of the wrong type, because the type error is reported separately.
+            // Skip the mismatch with a schema `const` if the value's type is wrong too, because that error is
+            // reported separately.
             ValidationErrorKind::Constant { expected_value }
                 if std::mem::discriminant(&**expected_value)
                     != std::mem::discriminant(&**error.instance()) => {}
@@ -197,7 +198,7 @@ fn alternatives(context: &[Vec<ValidationError<'static>>], found: &Json) -> Stri
             ValidationErrorKind::Type { kind } => types(kind),
             _ => continue,
         };
-        // Omit "text", because the allowed words are listed and say more.
+        // Leave "text" out of the expected forms, because the message lists the allowed strings instead.
         if words != "text" && !expected.contains(&words) {
             expected.push(words);
         }

@@ -14,7 +14,7 @@ use crate::response::PartReader;
 /// A client's request in the provider's protocol.
 #[derive(Debug)]
 pub struct SplitRequest {
-    /// The path of all parts, below the provider's `base_url`.
+    /// The URL path to which all requests in `parts` are sent, below the provider's `base_url`.
     pub path: String,
     /// The requests to send, in the order of the client's texts.
     pub parts: Vec<Part>,
@@ -117,7 +117,7 @@ fn vendor_options(api: EmbeddingApi) -> &'static [&'static str] {
     }
 }
 
-/// Returns how many of the first texts fit into one part, at least 1.
+/// Returns how many of the first texts fit into one request to the provider, at least 1.
 fn batch_length(texts: &[String], profile: &Profile) -> usize {
     let mut bytes = 0;
     let fitting = texts
@@ -143,7 +143,7 @@ fn path(api: EmbeddingApi, model: &str) -> String {
     }
 }
 
-/// Writes the body of one part. Options that the client has not set are null in the result.
+/// Writes the body of one request to the provider. Options that the client has not set are null in it.
 fn write_part(api: EmbeddingApi, model: &str, texts: &[String], options: &Value) -> Value {
     let dimensions = &options["dimensions"];
     match api {

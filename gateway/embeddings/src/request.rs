@@ -5,10 +5,12 @@ use gateway_protocol::{JsonObject, json_view};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// The maximum number of texts in a request, as at OpenAI. It also bounds the number of parts.
+/// The maximum number of texts in a request, as at OpenAI. It also bounds the number of requests to the
+/// provider that a client's request is split into.
 const TEXTS_MAX: usize = 2_048;
 
-/// The maximum size of a field other than `input`, in bytes. Every part repeats these fields.
+/// The maximum size of a field other than `input`, in bytes. If the request is split, each of the requests to
+/// the provider repeats these fields.
 const OPTION_BYTES_MAX: usize = 1_024;
 
 /// How the client wants its vectors.

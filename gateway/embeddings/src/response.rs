@@ -14,7 +14,7 @@ const BEDROCK_TOKENS: &str = "x-amzn-bedrock-input-token-count";
 /// The length of the longest vectors of the known models.
 const DIMENSIONS_MAX: u32 = 3_072;
 
-/// Reads the responses to the parts of one request.
+/// Reads the provider's responses to the requests (parts) that one client request was split into.
 #[derive(Clone, Copy, Debug)]
 pub struct PartReader {
     pub(crate) api: EmbeddingApi,
@@ -23,7 +23,7 @@ pub struct PartReader {
     pub(crate) dimensions: Option<u32>,
 }
 
-/// What a provider has returned for one part.
+/// The vectors and the usage that a provider has returned for one batch of the client's texts.
 #[derive(Debug)]
 pub struct PartResponse {
     /// Each vector as JSON, in the client's encoding.

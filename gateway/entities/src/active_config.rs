@@ -46,10 +46,10 @@ pub(crate) struct ActiveConfig {
     /// Held during a poll, so that changes are applied in the order of their revisions.
     poll_turn: Mutex<()>,
     state: Mutex<ActiveConfigState>,
-    /// The changes of reloads that no audit row has recorded yet.
+    /// The configuration changes that reloads have made, and that are not in the audit log yet.
     unaudited: Mutex<Vec<ConfigChange>>,
-    /// The hashes that were revoked without taking the `state` lock. Every configuration that is
-    /// activated meanwhile refuses them too. This lock is held only during a swap, never during I/O.
+    /// The hashes of virtual keys that were revoked without taking the `state` lock. Every configuration that
+    /// is activated meanwhile refuses them too. This lock is held only during a swap, never during I/O.
     refused: Mutex<Vec<KeyHash>>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct ActiveConfigState {
     pub(crate) revision: u64,
     /// The settings that the node was started with.
     pub(crate) startup: StartupConfig,
-    /// The document in use.
+    /// The parsed configuration files of the last successful load.
     pub(crate) document: Arc<Document>,
     /// The document's keys that encrypt secrets at rest.
     pub(crate) ring: KeyRing,
@@ -68,10 +68,10 @@ pub(crate) struct ActiveConfigState {
     pub(crate) tombstones: EntityTombstones,
     /// The virtual keys of the document; unset until the node has its `data_dir`.
     pub(crate) file_keys: Option<FileKeys>,
-    /// The values of the files that the document in use refers to.
+    /// The contents of the files that `document` names in `file.` references, such as secret files.
     pub(crate) file_values: FileValues,
-    /// Files that references point to, in the document in use and in the last
-    /// one that could be parsed.
+    /// The paths that `file.` references name, both in the configuration in use and in the last one that
+    /// could be parsed.
     pub(crate) referenced: BTreeSet<PathBuf>,
     /// The fingerprint of the files at the last reload, even if that reload failed.
     pub(crate) seen: [u8; 32],
@@ -123,9 +123,9 @@ impl ActiveConfig {
         done
     }
 
-    /// Reports the revision up to which this node has applied all entities.
-    /// Does nothing if an entity is in conflict, or during a poll, which
-    /// reports at its end. The caller must hold the lock.
+    /// Tells the other nodes up to which store revision this node has applied all entities. Does nothing if a
+    /// stored entity conflicts with the file, or during a poll, which reports at its end. The caller must
+    /// hold the `state` lock.
     pub(crate) fn announce_applied(&self) {
         let (Some(notifier), Some(entity_store)) = (self.notifier.get(), self.entity_store.get())
         else {
@@ -210,8 +210,7 @@ impl ActiveConfig {
             .store(Arc::new(live.with_refused(revision, &news)));
     }
 
-    /// Hashes that were refused by `refuse` and are not in the configuration
-    /// yet.
+    /// Returns the key hashes that were passed to `refuse` and not yet to `clear_refused`.
     pub(crate) fn refused(&self) -> Vec<KeyHash> {
         self.refused.lock().clone()
     }

@@ -206,7 +206,8 @@ fn credential(
     stored: Option<&Value>,
     problems: &mut Vec<PointerProblem>,
 ) -> Option<Secret> {
-    // Only a rotation sets `retiring`, so ignore the caller's list and keep the stored one.
+    // Only a rotation sets `retiring`, the former values that are still accepted. So ignore the caller's list
+    // and keep the stored one.
     fields.remove("retiring");
     if let Some(retiring) = stored.and_then(|stored| stored.get("retiring")) {
         fields.insert("retiring".to_owned(), retiring.clone());
@@ -232,7 +233,7 @@ fn credential(
                     _ => value::virtual_key(),
                 };
                 fields.insert("sha256".to_owned(), hash_of(made.expose()).into());
-                // A key with `identities` needs only a hash, so its value is not returned.
+                // A key with `identities` is used without a value, so the generated value is not returned.
                 (!fields.contains_key("identities")).then_some(made)
             }
         },
@@ -326,8 +327,8 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
         if text.is_some_and(is_reference) {
             problems.push(PointerProblem::new(pointer, NO_REFERENCE));
         } else if text.is_some_and(|text| text != MASK && text.starts_with(MASK)) {
-            // This is probably the mask with text typed after it. Storing it would destroy a working
-            // credential.
+            // The caller has probably typed text after the `***` that hides a secret. Storing that would
+            // destroy a working credential.
             problems.push(PointerProblem::new(
                 pointer,
                 "begins with `***`, which only stands for the stored value: give the new one alone",
@@ -336,7 +337,7 @@ fn references(kind: EntityKind, body: &Value, problems: &mut Vec<PointerProblem>
     }
 }
 
-/// JSON pointers to the fields that may be references in a file.
+/// Returns JSON pointers to the fields that may have an `env.` or `file.` reference in a configuration file.
 pub(super) fn reference_fields(kind: EntityKind, body: &Value) -> Vec<String> {
     match kind {
         EntityKind::Provider => provider_texts(body),

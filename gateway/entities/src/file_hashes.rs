@@ -36,14 +36,14 @@ const FIRST_SECTIONS: [&str; 6] = [
 ];
 
 impl ActiveConfig {
-    /// The hashes of the file in use. The caller must hold the lock.
+    /// Returns the hashes by which nodes compare their configuration files. The caller must hold the lock.
     pub(crate) fn file_hashes(&self, state: &ActiveConfigState) -> ConfigurationMark {
         let file = &state.document.file;
         file_hashes(file, &self.live.load(), &self.parts.environment)
     }
 }
 
-/// The hashes of `file`, from which `live` was resolved.
+/// Returns the hashes by which nodes compare their files. `live` must have been resolved from `file`.
 pub(crate) fn file_hashes(
     file: &ConfigFile,
     live: &LiveConfig,

@@ -191,8 +191,7 @@ fn retiring(body: &Value, now: Timestamp, grace: Duration) -> Vec<Value> {
     let until = |former: &Value| Timestamp::from_rfc3339(former["until"].as_str()?);
     let former = body["retiring"].as_array().into_iter().flatten();
     let kept = former.filter(|former| until(former).is_some_and(|until| until > now));
-    // `now` may be up to one step in the past. Without the extra step, the grace
-    // period would be too short.
+    // `now` is rounded down by up to `CLOCK_STEP`. Add that, so that the grace period is not too short.
     let until = now.plus(grace).plus(CLOCK_STEP);
     let present = json!({
         "sha256": body["sha256"],

@@ -37,7 +37,8 @@ pub enum KeyRestriction {
     Expired,
 }
 
-/// Checks a lead's change of the key `name`.
+/// Checks a change of the key `name` by a lead, whose permissions cover only some teams or customers. Fails
+/// if the change would lift a restriction that an administrator has set.
 pub(super) fn check(
     live: &LiveConfig,
     next: &LiveConfig,
@@ -106,7 +107,7 @@ fn check_locks(live: &LiveConfig, before: &Value, after: &Value) -> Result<(), K
     Ok(())
 }
 
-/// Returns a field of the key's access profile; `None` if the profile adds nothing to it.
+/// Returns a field of the key's access profile, or `None` if that is missing or an empty list.
 fn inherited(live: &LiveConfig, key: &Value, field: &str) -> Option<Value> {
     let profile = shown(
         live,

@@ -116,7 +116,8 @@ pub struct Actor {
     pub name: String,
     /// The caller's address.
     pub peer: String,
-    /// The person's accounts, or the holders of the admin token with its owner first.
+    /// The ids of the people behind the change, such as `issuer/name`: those of the signed-in person, or of
+    /// everyone who knows the admin token's value, with its owner first.
     pub accounts: Vec<String>,
     /// True if the permission for this change is limited to some teams or customers.
     pub is_lead: bool,

@@ -39,14 +39,16 @@ impl EntityService {
     }
 }
 
-/// Returns the generation for a reset: the Unix time in seconds, or `current + 1` if that is larger. A
-/// plain sequence number would repeat after a database restore, while nodes still know its usage.
+/// Returns the generation for a reset, which is the number that makes a limit's counter start from zero. It
+/// is the Unix time in seconds, or `current + 1` if that is larger. A plain sequence number would repeat
+/// after a database restore, while nodes still know its usage.
 pub(super) fn next_generation(current: u32, now: Timestamp) -> u32 {
     let seconds = u32::try_from(now.millis() / 1_000).unwrap_or(0);
     seconds.max(current.saturating_add(1))
 }
 
-/// Returns the limit with this id. The id must be in canonical form, and have no generation.
+/// Returns the limit with this id. The id must be in canonical form, and lack the generation number that a
+/// reset adds.
 pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit> {
     let text = id;
     let id: CounterId = text.parse().ok()?;
@@ -57,7 +59,7 @@ pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit>
     current_limit(&live.policy, &id, now)
 }
 
-/// Returns the limit in its current generation. `id` has no generation.
+/// Returns the limit with its current generation, the number that each reset increases. `id` must have none.
 pub fn current_limit(policy: &Snapshot, id: &CounterId, now: Timestamp) -> Option<Limit> {
     let scope = policy.scope(id.scope, &id.entity, now)?;
     let mut limits = scope.limits.iter();

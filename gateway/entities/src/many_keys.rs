@@ -146,8 +146,8 @@ fn resolve_one(
     Some(ResolvedKey { hash, template })
 }
 
-/// Splits the body of the key `name` into its hash and the text of the fields that other keys may
-/// share. Returns `None` for a body in an unexpected form, or with former values.
+/// Splits the body of the key `name` into its hash and the text of the fields that other keys may share.
+/// Returns `None` for a body in an unexpected form, or for a rotated key with a `retiring` list.
 fn split(body: &str, name: &str) -> Option<(KeyHash, String)> {
     let mut fields: BTreeMap<&str, &RawValue> = serde_json::from_str(body).ok()?;
     let mut text = |field| serde_json::from_str::<&str>(fields.remove(field)?.get()).ok();

@@ -8,7 +8,7 @@ use gateway_config::file::SecretText;
 
 /// Notifies the other nodes of configuration changes. No method blocks.
 pub trait ClusterNotifier: Send + Sync + Debug {
-    /// Sends entities that this node wrote and the store has.
+    /// Sends the other nodes entities that this node has just written to the store.
     fn announce(&self, entities: Vec<Entity>);
 
     /// Asks all nodes to refuse the key with this hash (hexadecimal), as this

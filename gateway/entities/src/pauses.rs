@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::EntityWriteError;
 use crate::body::invalid;
 
-/// Refuses a pause that has already ended or names an unknown provider or model. Its author would
-/// otherwise rely on a pause that has no effect.
+/// Validates a pause of requests to a provider or model. Refuses one that has already ended or names an
+/// unknown provider or model, because its author would rely on a pause that has no effect.
 pub(super) fn check(
     live: &LiveConfig,
     body: &Value,

@@ -28,10 +28,10 @@ use gateway_config::resolve::{self, DryRun, ResolveContext, Tolerate};
 use gateway_config::schema::takes_references;
 use gateway_config::{Document, MemoryGrant, Problem, References, Resolved};
 
-/// Maximum total size of the values that a proposed file's references may make the node read.
+/// Maximum total bytes that the node reads for the `env.` and `file.` references of a proposed file.
 const REFERENCED_BYTES_MAX: usize = 64 << 20;
 
-/// The estimated memory of one virtual key of the file in a sandbox.
+/// The estimated memory that one virtual key of the file takes in a [`PolicySandbox`].
 const SANDBOX_KEY_BYTES: usize = 2_048;
 
 /// A valid file, compared with the one in use.
@@ -43,7 +43,7 @@ pub struct Preview {
     pub warnings: Vec<String>,
     pub current: PolicySandbox,
     pub proposed: PolicySandbox,
-    /// The memory of both sandboxes.
+    /// The memory that is reserved for `current` and `proposed`.
     pub memory: MemoryGrant,
 }
 
@@ -84,8 +84,8 @@ impl Reloader {
                 &resolved.ring,
             )
             .map_err(|problems| self.without_values(&document, problems))?;
-        // Fall back to skipping references: the proposed file may be the fix for a file that has
-        // disappeared.
+        // If the configuration in use no longer resolves, skip its `env.` and `file.` references. The
+        // proposed change may be the fix for a secret file that has disappeared.
         let current = self
             .sandbox(
                 &in_use,
@@ -155,7 +155,7 @@ impl Reloader {
             .map_err(|problems| self.without_values(document, problems))
     }
 
-    /// Replaces each message by one that cannot quote the value of a reference.
+    /// Replaces each message by one that cannot reveal the value of an `env.` or `file.` reference.
     fn without_values(&self, document: &Document, mut problems: Vec<Problem>) -> Vec<Problem> {
         const ADVICE: &str = "`tyr check --resolve` or a reload on the node shows the reason";
         let references: BTreeMap<_, _> = references(document)
@@ -299,7 +299,8 @@ fn context<'a>(running: &'a ActiveConfig, counters: &'a Arc<CounterTable>) -> Re
     }
 }
 
-/// Returns each reference in the document with its location, as a problem without a message.
+/// Returns each `env.` and `file.` reference in the document. The location of each is returned as a `Problem`
+/// without a message.
 fn references(document: &Document) -> Vec<(Problem, String)> {
     let mut found = Vec::new();
     document.tree.for_each_text(&mut |path, text| {

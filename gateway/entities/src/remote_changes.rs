@@ -93,9 +93,8 @@ impl EntityService {
             // The store has never been read, so there is no applied revision to report.
             return false;
         }
-        // Take the lock, so that a write of this node counts only once it is
-        // active. Report even if the store is unavailable, as changes from
-        // peers are applied without it.
+        // Take the lock, so that a write of this node is reported as applied only once it is active. Report
+        // even if the store is unavailable, because changes from peers are applied without it.
         let mut state = self.running.lock();
         self.running.announce_applied();
         if is_all {
@@ -137,7 +136,7 @@ impl EntityService {
         self.running.news.notify_one();
     }
 
-    /// Adds the hashes that `refuse` refused to the running configuration.
+    /// Makes the revocations that bypassed the lock through `refuse` a lasting part of the configuration.
     fn keep_refusing(&self) {
         if self.running.refused().is_empty() {
             return;
@@ -253,8 +252,8 @@ impl EntityService {
         Ok(next)
     }
 
-    /// Like `resolve_entities`, but applies only keys and revocations, and keeps the running base.
-    /// Other changes wait until the configuration accepts them.
+    /// Like `resolve_entities`, but applies only virtual keys and revocations, and keeps the rest of the
+    /// running configuration. Other changes wait until the configuration accepts them.
     pub(super) fn keys_only(
         &self,
         state: &ActiveConfigState,
@@ -304,7 +303,7 @@ impl EntityService {
             };
         }
         if next.policy.revision() != revision {
-            // Readers compare revisions, so every change needs a new one.
+            // Readers compare revisions, so every change needs a new one. Removing the key "" only sets it.
             next.policy = next.policy.without_key(revision, "");
         }
     }

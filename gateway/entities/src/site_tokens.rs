@@ -17,7 +17,8 @@ use gateway_config::encryption::successor_token;
 use gateway_config::file::{Retiring, Site, TimestampText};
 
 const DEFAULT_GRACE_MIN: Duration = Duration::from_secs(7 * 86_400);
-/// Maximum number of former tokens per site. Each one makes the new token longer.
+/// Maximum number of former tokens per site. A new token embeds a passphrase for each of them, so that the
+/// site can still decrypt its stored file.
 const FORMER_TOKENS_MAX: usize = 4;
 
 /// A step in the rotation of a site's token.

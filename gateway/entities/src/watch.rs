@@ -49,7 +49,7 @@ pub type ConfigEventHandler = Box<dyn Fn(ConfigEvent<'_>) + Send + Sync>;
 pub struct ReloaderParts {
     /// The file, or the directory of `*.yaml`.
     pub path: PathBuf,
-    /// Where references are read from.
+    /// The environment variables and files from which `env.` and `file.` references get their values.
     pub environment: Environment,
     /// The counters of limits, shared by all revisions.
     pub counters: Arc<CounterTable>,
@@ -192,7 +192,7 @@ impl Reloader {
         self.update_models(|_| {})
     }
 
-    /// Activates the models that servers have reported.
+    /// Activates the models that were discovered from the model lists of providers' servers.
     pub fn use_discovered(
         &self,
         models: gateway_config::live::DiscoveredModels,

@@ -245,8 +245,8 @@ impl EntityService {
         self.commit(state, live, next, step, record)
     }
 
-    /// Refuses changes of the hub's entities at a site, and forbidden edits by leads. Returns the
-    /// internal records that must be written with the change.
+    /// Refuses changes at an edge site to entities that its hub manages, and edits that a team's lead may not
+    /// make. Returns the internal records that must be written with the change.
     pub(super) fn checked_records(
         &self,
         state: &ActiveConfigState,
@@ -411,7 +411,7 @@ pub(super) fn with_key(
     with_key_tolerating(known, running, state, live, entries, name)
 }
 
-/// Like `with_key`, but `tolerate` decides which dangling references are accepted.
+/// Like `with_key`, but `tolerate` decides which references to missing entities are accepted.
 pub(super) fn with_key_tolerating(
     tolerate: Tolerate<'_>,
     running: &ActiveConfig,

@@ -31,7 +31,7 @@ use sha2::{Digest, Sha256};
 
 use super::key_set::{KeySet, KeySetError};
 
-/// Age at which a set is fetched again.
+/// The age at which an issuer's JWK set (its public keys) is fetched again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum time between two fetches, even if tokens name unknown keys.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(3);
 const USUAL_FETCH: Duration = Duration::from_secs(2);
 /// Maximum number of unknown key ids that are remembered.
 const UNKNOWN_IDS_MAX: usize = 64;
-/// Maximum size of a set in bytes.
+/// Maximum size of a fetched JWK set, in bytes.
 const SET_MAX: usize = 1024 * 1024;
 
 /// The `Accept` header of a JWKS request. Kubernetes serves only the first type, which RFC 7517
@@ -135,7 +135,7 @@ impl JwksCache {
         Ok(Self::new(source, None))
     }
 
-    /// Returns true if the keys come from this URL under the same rule, so that a
+    /// Returns true if the keys come from this URL with the same setting for private addresses, so that a
     /// reload can keep them.
     pub fn is_from_url(&self, address: &Uri, private: bool) -> bool {
         match &self.source {
@@ -201,7 +201,8 @@ impl JwksCache {
             .then(|| FETCH_INTERVAL_MIN.saturating_sub(waited) + USUAL_FETCH)
     }
 
-    /// Returns true if a fetch is due.
+    /// Returns true if the keys were never fetched or are old. An empty cache or a token with an unknown key
+    /// shortens the wait to `FETCH_INTERVAL_MIN`.
     fn is_due(&self, now: Timestamp) -> bool {
         if matches!(self.source, JwksSource::Text) {
             return false;

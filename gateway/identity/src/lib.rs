@@ -76,10 +76,10 @@ pub enum UserError {
         "this address may not name a user; an operator can add it to `governance.users.trusted_from`"
     )]
     Untrusted,
-    /// The header of a trusted sender has an invalid name.
+    /// A trusted sender has put an invalid user name in the user header.
     #[error("invalid user header: {0}")]
     BadHeader(UserNameError),
-    /// The body of a trusted sender has an invalid name.
+    /// A trusted sender has put an invalid user name in the request body.
     #[error("invalid user in the body: {0}")]
     BadField(UserNameError),
     /// A trusted sender named two users, or a request carries two tokens.

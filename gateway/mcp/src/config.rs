@@ -18,7 +18,7 @@ pub struct McpConfig {
     pub tool_groups: BTreeMap<Arc<str>, Vec<ToolPattern>>,
 }
 
-/// One MCP server.
+/// The resolved settings of one entry of `mcp_servers`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct McpServerConfig {
     pub name: Arc<str>,
@@ -26,8 +26,8 @@ pub struct McpServerConfig {
     pub connection: McpConnection,
     /// The server's tools that Tyr offers to clients, as names or patterns with `*`.
     pub tools: Vec<Box<str>>,
-    /// The patterns of tools that need approval. Each entry has the configured spelling first, then its
-    /// variants.
+    /// The patterns of tools that need approval. Each entry has the pattern as configured and then, if that
+    /// has a prefix such as `server/`, the pattern without it.
     pub approval: Vec<Vec<Box<str>>>,
     /// The timeout of one request to the server.
     pub timeout: Duration,

@@ -230,7 +230,8 @@ impl McpServerPool {
             return Ok(false);
         }
         let has_tool = |lists: Arc<ServerLists>| lists.tools.iter().any(|it| it.name == tool);
-        // With `approval`, only listed tools may be called, because a hidden alias would bypass approval.
+        // With `approval`, only tools in the server's list may be called. An unlisted second name of a tool
+        // would bypass its approval.
         if config.approval.is_empty() || has_tool(server.lists()) {
             return Ok(true);
         }

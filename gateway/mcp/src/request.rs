@@ -20,7 +20,7 @@ use crate::connection::Connection;
 use crate::error::McpError;
 use crate::listing::PAGES_MAX;
 
-/// With progress, a request may take this many times the server's `timeout`.
+/// While the server keeps reporting progress, a request may take this many times the server's `timeout`.
 const TIMEOUTS_MAX: u32 = 10;
 
 /// What an MCP client sends with a request besides its parameters.

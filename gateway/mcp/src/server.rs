@@ -39,7 +39,8 @@ const PING_EVERY: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Shortest time between two readings of the lists, for servers that report changes all the time.
 const MIN_REFRESH_PAUSE: Duration = Duration::from_secs(1);
-/// How long changed tools wait for the resources and prompts, so that clients are usually notified once.
+/// How long publishing a new tool list waits for the lists of resources and prompts, so that clients are
+/// usually notified only once.
 const OTHERS_WAIT: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before another attempt to connect.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 60_000);
@@ -48,7 +49,7 @@ const STALE_TIME: Duration = Duration::from_secs(600);
 /// The maximum number of tools that one warning names.
 const NAMED_MAX: usize = 5;
 
-/// One configured server.
+/// The runtime state of one MCP server: its settings, its health and the lists of what it offers.
 #[derive(Debug)]
 pub(crate) struct Server {
     /// A number that is unique in this process, even if a reload replaces a server of the same name.

@@ -194,7 +194,8 @@ impl SessionUse {
             let token = caller.token.as_ref();
             let token = token.ok_or(McpError::Unauthorized { challenge: None })?;
             http = http.and_then(|http| http.with_token(token));
-            // Use separate signals, because a change of one caller's lists does not concern other callers.
+            // Give this connection its own change notification, because a change of one caller's lists does
+            // not concern other callers.
             signals = ServerSignals {
                 handshake: signals.handshake,
                 ..ServerSignals::default()

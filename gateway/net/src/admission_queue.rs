@@ -32,14 +32,15 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// In an overload, a request expires after the maximum delay divided by this number.
 const EXPIRY_DIVISOR: u32 = 10;
 
-/// Refusals may take the thread's time divided by this number, which is 5 %.
+/// Refusing requests may take 1/20 (5 %) of the thread's time. This share is the time budget for refusals.
 const REFUSAL_DIVISOR: u32 = 20;
 
 /// An expired request is refused after this wait even if the time budget for refusals is spent. A client that
 /// gives up opens a new connection, which costs more than a refusal.
 const REFUSED_WITHIN: Duration = Duration::from_secs(4);
 
-/// The maximum refusals in one cycle under the time budget, since their cost is known only afterwards.
+/// The maximum refusals in one cycle while their time budget is not spent. A count is needed, because the
+/// time that they take is known only afterwards.
 const REFUSALS_PER_CYCLE: usize = 128;
 
 /// What becomes of a waiting request.
@@ -152,7 +153,8 @@ impl<T> AdmissionQueue<T> {
         }
         self.room = REQUESTS_PER_CYCLE.saturating_sub(admitted);
 
-        // With the time budget spent, only the slots that no new request took are used for refusals.
+        // Once the time budget for refusals is spent, refuse only as many requests as could still start in
+        // this cycle.
         let allowed = if self.next_refusal.is_none_or(|next| next <= now) {
             REFUSALS_PER_CYCLE
         } else {
@@ -167,8 +169,8 @@ impl<T> AdmissionQueue<T> {
     /// Charges the time that the thread has spent on a refusal since `begun`.
     pub fn charge_refusal(&mut self, begun: Instant, spent: Duration) {
         let from = self.next_refusal.map_or(begun, |next| next.max(begun));
-        // The debt is capped, because `spent` may include a pause of the process or refusals outside the
-        // queue.
+        // Cap the delay of further refusals, because `spent` may include a pause of the process or refusals
+        // outside the queue.
         self.next_refusal = Some((from + spent * REFUSAL_DIVISOR).min(begun + LATE_FOR));
     }
 

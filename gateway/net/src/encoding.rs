@@ -158,8 +158,8 @@ impl Coding {
     }
 }
 
-/// Decodes a copy of a response while it is relayed. An error ends the copy,
-/// never the response.
+/// Decompresses a copy of a response while the original is relayed. After an error, decoding stops, but the
+/// response is still relayed.
 pub struct ResponseDecoder {
     decoder: Option<Box<dyn Decode>>,
 }

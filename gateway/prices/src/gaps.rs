@@ -18,7 +18,7 @@ struct RateChange {
     after: PerMillion,
 }
 
-/// A dollar per 1,000, in nano-dollars per million.
+/// A price of $1 per 1,000 uses, in the unit of `PerMillion`: nano-dollars per million uses.
 const DOLLAR_PER_THOUSAND: u64 = 1_000_000_000_000;
 
 /// Completes the price of an entry. `mode` is the list's word for the kind of model.

@@ -345,7 +345,7 @@ fn read_factors(entry: &Entry<'_>, price: &mut PartialPrice) {
     for (name, raw) in own {
         match (&*name, factor(raw)) {
             ("fast", Some(factor)) => price.speeds.push((name.into(), factor)),
-            // Regions have two letters; other entries are not multipliers.
+            // Only a two-letter name is a region. Other entries are not price multipliers.
             (region, Some(factor)) if region.len() == 2 => {
                 price.regions.push((region.into(), factor));
             }

@@ -15,7 +15,8 @@ type UnitRow = [u64; 4];
 /// The rates of video input and output.
 type VideoRow = [u64; 2];
 
-/// The parts of a price that do not follow from the first six rates.
+/// The rest of a price that its six main rates do not fully describe. Those are the rates for input, cache
+/// reads, cache writes, one-hour cache writes, output and reasoning.
 #[derive(Deserialize, Serialize)]
 pub(super) struct ExtraRates {
     #[serde(flatten)]
@@ -43,7 +44,7 @@ struct StoredRateTable {
     video: Vec<VideoRow>,
 }
 
-/// Splits a price into the first six rates and the rest, if there is any.
+/// Splits a price into its six main token rates and, if those do not fully describe it, the [`ExtraRates`].
 pub(super) fn parts(price: &Price) -> ([u64; 6], Option<ExtraRates>) {
     let (row, _) = rows(&price.standard.rates);
     let [input, read, write, write_1h, output, reasoning, ..] = row;
@@ -66,7 +67,7 @@ pub(super) fn parts(price: &Price) -> ([u64; 6], Option<ExtraRates>) {
     (first, more)
 }
 
-/// Rebuilds a price from the first six rates and the rest that [`parts`] has split it into.
+/// Rebuilds a price from the two values that [`parts`] has split it into.
 pub(super) fn price(first: [u64; 6], more: Option<ExtraRates>) -> Price {
     let Some(more) = more else {
         return from_first(first);
@@ -91,7 +92,7 @@ pub(super) fn price(first: [u64; 6], more: Option<ExtraRates>) -> Price {
     }
 }
 
-/// The price that the six rates describe on their own.
+/// Builds a price from the six main token rates alone. Other kinds of tokens cost as much as text.
 fn from_first([input, read, write, write_1h, output, reasoning]: [u64; 6]) -> Price {
     let rates = [
         input, read, write, write_1h, output, reasoning, input, input, read, output, output, 0,

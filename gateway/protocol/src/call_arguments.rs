@@ -16,7 +16,7 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Returns the part of `text` that belongs to the object.
+    /// Reads the next piece of a tool call's arguments, and returns the part that is within the JSON object.
     pub(crate) fn take<'a>(&mut self, mut text: &'a str) -> &'a str {
         if !self.has_begun {
             text = text.trim_start();

@@ -43,7 +43,7 @@ pub enum ErrorReason {
     UpgradeRefused,
     /// A rate limit is used up.
     RateLimited,
-    /// This node has used its quota of a limit. Another node may still admit the request.
+    /// This node has used its share of a cluster-wide limit. Another node may still admit the request.
     NodeQuotaUsed,
     /// A budget is spent.
     BudgetSpent,
@@ -51,9 +51,9 @@ pub enum ErrorReason {
     LargerThanLimit,
     /// Every upstream attempt failed.
     UpstreamFailed,
-    /// The last provider is overloaded.
+    /// The last provider that was tried is overloaded.
     UpstreamOverloaded,
-    /// The last provider refused the request with a rate limit.
+    /// The last provider that was tried refused the request with a rate limit.
     UpstreamRateLimited,
     /// The provider did not respond in time.
     UpstreamTimeout,
@@ -61,7 +61,6 @@ pub enum ErrorReason {
     NotReady,
     /// The gateway sheds load.
     Overloaded,
-    /// An internal error of the gateway.
     Internal,
 }
 

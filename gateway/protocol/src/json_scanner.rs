@@ -43,9 +43,9 @@ const KEPT: [(&[u8], usize); 20] = [
 const ID: usize = 0;
 /// A response with deeper nesting than this counts as invalid JSON.
 const MAX_DEPTH: usize = 1024;
-/// The nesting of Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
+/// The JSON depth of the fields in Gemini's `candidates[].groundingMetadata.groundingChunks[]`.
 const GROUNDING_CHUNK_DEPTH: usize = 6;
-/// The nesting of Anthropic's `content[]` and of OpenAI's `output[]`.
+/// The JSON depth of the fields in an item of Anthropic's `content[]` or OpenAI's `output[]`.
 const BLOCK_DEPTH: usize = 3;
 /// The bytes of a field name that are kept. All names that the scanner looks for are shorter.
 const MAX_NAME: usize = 32;
@@ -168,7 +168,7 @@ impl Role {
     }
 }
 
-/// The name before the current value, cut at `MAX_NAME`.
+/// A short string such as a field name, of which at most `MAX_NAME` bytes are kept.
 #[derive(Clone, Copy, Debug)]
 struct Name {
     bytes: [u8; MAX_NAME],
@@ -273,7 +273,7 @@ impl JsonScanner {
         self.has_billed_results
     }
 
-    /// The refusals in a complete message of Anthropic.
+    /// Returns the refusals in an Anthropic message: in `stop_details`, and those that caused a fallback.
     pub(crate) fn refusals(&self) -> Refusals {
         let mut refusals = self.fallbacks;
         refusals.read(self.field(b"stop_details"));
@@ -291,7 +291,7 @@ impl JsonScanner {
         self.cites
     }
 
-    /// Why the model stopped, in a response with choices.
+    /// Returns why the model stopped, from the last `finish_reason` or `finishReason` in the output.
     pub(crate) fn finish_reason(&self) -> Option<String> {
         let reason = std::str::from_utf8(self.finish_reason.as_bytes()).ok()?;
         (!reason.is_empty()).then(|| reason.to_owned())
@@ -474,7 +474,7 @@ impl JsonScanner {
                 }
             }
             (_, b"category") if self.in_trigger => {
-                // Counts the fallback now, because a null category has no string that would count it later.
+                // Count the refusal behind this fallback now, because a null category has no string to read.
                 self.fallbacks.add(None);
                 self.role = Role::Category;
             }

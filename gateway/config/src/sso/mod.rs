@@ -99,14 +99,15 @@ pub struct Person {
     pub name: String,
     /// The person's groups. A session keeps only the groups that the configuration names.
     pub groups: Vec<String>,
-    /// True if the token has a reference in place of the groups, as Entra ID sends for too many.
+    /// True if the token only points to the groups (`_claim_names`) and does not list them. Entra ID does
+    /// that for a person with too many groups.
     #[serde(skip)]
     pub has_omitted_groups: bool,
 }
 
 impl Person {
-    /// Returns the two accounts of a person at this issuer: by name, as in the audit log, and by
-    /// subject, which never changes.
+    /// Returns the two ids under which the person can hold credentials: `issuer/name`, as in the audit log,
+    /// and `issuer/subject`, which never changes.
     pub fn accounts(&self, issuer: &str) -> [String; 2] {
         [&self.name, &self.subject].map(|it| format!("{issuer}/{it}"))
     }
@@ -164,7 +165,7 @@ pub enum SsoError {
         /// The groups that the claim has, joined with commas.
         groups: String,
     },
-    /// The token has a reference to the person's groups instead of the groups.
+    /// The token does not list the person's groups, and only says where to fetch them.
     #[error(
         "the issuer left the groups of '{0}' out of the token, as Entra ID does for more than 200: \
          let it send only the groups that are assigned to the application, or use app roles with \
@@ -276,7 +277,8 @@ impl Issuer {
         url.trim_end_matches('/') == self.url.trim_end_matches('/')
     }
 
-    /// Returns false if the person has signed in at another issuer that had this one's name.
+    /// Returns true if the person signed in at this issuer's URL, or if their session has no URL. The
+    /// issuer's name is not enough, because the configuration may since have given it to another issuer.
     pub fn has_signed_in(&self, person: &Person) -> bool {
         person
             .issuer_url

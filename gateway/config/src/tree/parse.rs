@@ -27,8 +27,8 @@ const MAX_DEPTH: usize = 64;
 /// size.
 const MAX_COPIED_MIB: usize = 64;
 
-/// A reload or plan takes this many times the memory of its tree: it also has the typed file, the form
-/// that the admin API shows, and the resolved entities.
+/// A reload, or the plan of an apply, needs this many times the memory of the parsed tree, because it also
+/// holds the typed file, the form that the admin API shows, and the resolved entities.
 const PEAK_FACTOR: usize = 6;
 
 /// YAML's merge key. Its mappings supply the fields that the enclosing mapping lacks.
@@ -96,7 +96,7 @@ enum OpenCollection {
 struct Builder {
     file: Arc<Path>,
     open: Vec<OpenCollection>,
-    /// The parser's number of the anchor of each open collection; 0 if it has none.
+    /// For each collection in `open`, the id that the parser gave its YAML anchor, or 0 if it has no anchor.
     open_anchors: Vec<usize>,
     anchored: HashMap<usize, Value>,
     copied_bytes: usize,

@@ -31,7 +31,8 @@ pub(crate) enum Author {
     Model,
 }
 
-/// A string of a document, a text file within it, or the joined parts of a text.
+/// One piece of text that guardrails check: a string in a JSON body, a text file embedded in the body, or a
+/// text that is joined from several parts.
 #[derive(Debug, Default)]
 pub struct Text {
     /// Identifies the text within its body.
@@ -56,7 +57,7 @@ pub struct Text {
     /// True while the stream can still append text.
     pub(super) is_open: bool,
     pub(super) cursor: Cursor,
-    /// The kind or pattern of the first finding in this text; `None` if nothing was found.
+    /// The name of the rule (a kind of data or a pattern) that matched first in this text, if any did.
     pub(super) first_rule: Option<Arc<str>>,
     /// Byte ranges of `value` and their replacements, sorted and without overlap.
     pub(super) edits: Vec<(Range<usize>, String)>,
@@ -64,11 +65,12 @@ pub struct Text {
     pub(super) is_replaced: bool,
     /// Tracks the JSON structure within the text. It is created only when the text is masked or streamed.
     pub(super) lexer: Option<Box<JsonLexer>>,
-    /// The depth of a masked number that still lacks its closing quote.
+    /// Masking turns a number into a string. While its closing quote is still missing, this is the number of
+    /// nested JSON strings around it.
     pub(super) open_quote: Option<usize>,
 }
 
-/// The part of a masked span that lies within one string or number.
+/// The part of a masked span that lies within one JSON string or number.
 #[derive(Clone, Copy, Debug)]
 pub struct Leaf<'a> {
     /// The masked bytes as they stand in the text, with their JSON escapes.
@@ -113,8 +115,9 @@ impl Text {
         findings
     }
 
-    /// A pattern such as `token=\S+` runs past the end of a JSON string. Returns the match within that
-    /// string, if there is one. Secrets are exempt, because a private key may be a list of lines.
+    /// Narrows a finding to the JSON string in which it begins, because a pattern such as `token=\S+` runs
+    /// past the string's end. Returns `None` if the string alone has no match. Secrets are not narrowed,
+    /// because a private key may be a list of lines.
     fn within_first_leaf(
         &self,
         finding: &Finding,
@@ -142,14 +145,15 @@ impl Text {
         findings
     }
 
-    /// Replaces a span by plain text. If it covers several leaves of JSON, the first one gets the
+    /// Replaces a span by plain text. If it covers several JSON strings or numbers, the first one gets the
     /// placeholder, and the others lose their part of the span. Spans must be masked in their order.
     pub fn mask_range(&mut self, range: Range<usize>, placeholder: &str) {
         let mut placeholder = placeholder.to_owned();
         self.mask_leaves(range, |_| std::mem::take(&mut placeholder));
     }
 
-    /// Replaces each leaf of a span by plain text. Outside JSON, a span is one leaf.
+    /// Replaces each [`Leaf`] of a span by the plain text that `placeholder_of` returns for it. In a text
+    /// that is not JSON, the whole span is one leaf.
     pub fn mask_leaves(
         &mut self,
         range: Range<usize>,
@@ -198,7 +202,8 @@ impl Text {
         }
     }
 
-    /// The length of the part that can no longer change. An unfinished number may yet need a quote.
+    /// Returns the length of the prefix that can no longer change. It excludes an unfinished JSON number,
+    /// which needs an opening quote if it is masked later.
     pub(super) fn settled_len(&self) -> usize {
         match &self.lexer {
             Some(lexer) if self.is_open => lexer.settled_offset,
@@ -234,8 +239,8 @@ impl Text {
             .push((offset..offset, escaped("\"".to_owned(), depth)));
     }
 
-    /// Returns a part with its edits; `None` if it has none. A replacement goes into the part in
-    /// which the replaced text begins.
+    /// Returns the byte range `part` of the text with its edits applied, or `None` if it has none. A
+    /// replacement that spans several parts goes into the part in which the replaced text begins.
     pub(super) fn edited(&self, part: &Range<usize>) -> Option<String> {
         let first = self
             .edits

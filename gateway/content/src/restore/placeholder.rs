@@ -14,7 +14,7 @@ use super::value::MaskedValue;
 const TAG_BYTES: usize = 8;
 /// More than the length of any placeholder.
 pub(super) const LENGTH_MAX: usize = 72;
-/// A kind with one of these words in its name is a secret.
+/// A masked value counts as a secret if the name of its kind, such as `API_KEY`, has one of these words.
 const SECRET_WORDS: [&str; 5] = ["CREDENTIAL", "KEY", "PASSWORD", "SECRET", "TOKEN"];
 
 static EXACT: LazyLock<Regex> = LazyLock::new(|| compiled(r"\[[A-Z0-9_-]{1,40}_[0-9a-f]{16}\]"));
@@ -53,7 +53,8 @@ pub(super) fn of_any_form(text: &str) -> impl Iterator<Item = &str> {
     ANY_FORM.find_iter(text).map(|found| found.as_str())
 }
 
-/// Returns the tags in a text, each with its underscore.
+/// Returns the ranges of the tags in a text. A tag is the end of a placeholder's name, an underscore and
+/// hexadecimal digits, such as `_5f0c21aa90b7d3e4`.
 pub(super) fn tags(text: &str, within: Range<usize>) -> impl Iterator<Item = Range<usize>> {
     let start = within.start;
     TAG.find_iter(&text[within])

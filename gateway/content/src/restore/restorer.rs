@@ -65,7 +65,7 @@ pub struct Restorer<S> {
     editor: Editor<S>,
 }
 
-/// Restores the texts of a body.
+/// Replaces the placeholders in the texts of a response by the values that were masked in the request.
 #[derive(Debug)]
 struct Editor<S> {
     sources: Vec<S>,
@@ -157,8 +157,8 @@ impl<S: ValueSource> Editor<S> {
             Purpose::Prose | Purpose::Cited(_) => None,
         };
         if tool.is_some() {
-            // Also search the text already sent, where an irreversible placeholder may begin. Failing now
-            // still keeps the client from completing the tool call.
+            // Also search the text already sent, where a placeholder whose value was not kept may begin.
+            // Failing now still keeps the client from completing the tool call.
             let start = text
                 .value
                 .floor_char_boundary(part.start.saturating_sub(placeholder::LENGTH_MAX));
@@ -221,8 +221,8 @@ impl<S: ValueSource> Editor<S> {
         Ok(())
     }
 
-    /// Handles a tag that has no stored value. `is_exact` is true if the tag is in a well-formed
-    /// placeholder.
+    /// Handles a tag (the hexadecimal end of a placeholder) that has no stored value. `is_exact` is true if
+    /// the tag is in a well-formed placeholder.
     fn check_unknown(
         &mut self,
         text: &str,
@@ -239,7 +239,7 @@ impl<S: ValueSource> Editor<S> {
         })
     }
 
-    /// Leaves a placeholder in prose, and fails for one in a tool call.
+    /// Handles a placeholder that is not restored: it stays in prose, and is an error in a tool call.
     fn keep(
         &mut self,
         source: usize,

@@ -8,7 +8,8 @@ use std::ops::Range;
 use super::placeholder;
 use super::value::MaskedValue;
 
-/// A tag longer than this that follows the name of a kind counts as a placeholder, even without brackets.
+/// Text such as `EMAIL_5f0c21aa90b7d3e4` counts as a placeholder even without brackets if its tag (the
+/// underscore and the hexadecimal digits) is longer than this.
 const LONG_TAG: usize = 12;
 
 #[derive(Default)]
@@ -17,7 +18,7 @@ pub struct ValueTable {
     values: HashMap<String, MaskedValue>,
     tags: HashSet<String>,
     kinds: BTreeSet<String>,
-    /// Hashes of the tags that the request had before it was masked.
+    /// Hashes of the strings in the original request that only look like a placeholder's hexadecimal tag.
     client_tags: HashSet<u64>,
     /// A hash of the tool name and the placeholder, for each masked value in an earlier tool call.
     earlier_calls: HashSet<u64>,

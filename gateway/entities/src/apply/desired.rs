@@ -18,8 +18,8 @@ use crate::{EntityKind, EntityWriteError, PointerProblem, shown};
 use gateway_config::MemoryUse;
 use gateway_config::problem::Problem;
 
-/// Maximum number of entities in a source. This bounds the transaction, and the responses that describe
-/// it.
+/// Maximum number of entities that one apply may list. This bounds the transaction, and the responses that
+/// describe it.
 const ENTITIES_MAX: usize = 25_000;
 const SOURCE_NAME_MAX: usize = 64;
 
@@ -136,8 +136,8 @@ impl Planner<'_> {
         mut body: Value,
     ) -> Result<Compared, Refusal> {
         let found = shown(self.live, kind, name);
-        // A token without `ceiling` keeps its stored one. Copy it first, so that a read-only caller
-        // sees no change.
+        // An admin token whose body omits `ceiling` keeps the stored one. Copy it before comparing, so that a
+        // read-only caller sees no change.
         if let Some(ceiling) = found.as_ref().and_then(|found| found.body.get("ceiling"))
             && body.get("ceiling").is_none()
         {

@@ -18,11 +18,11 @@ use gateway_config::encryption::{MASK, masked_body, restore_masked};
 use gateway_config::index::Ownership;
 use gateway_config::reference::{References, is_reference};
 
-/// The stand-in for a new reference that a plan does not read. It is valid as an address and as a
-/// secret.
+/// The value that a plan assumes for a new `env.` or `file.` reference that it does not read. It is valid as
+/// an address and as a secret.
 const UNREAD_VALUE: &str = "https://unread-reference.invalid";
 
-/// The result of comparing one entity of a source with the store.
+/// The result of comparing one entity of an apply request with its stored version.
 pub(super) struct Compared {
     /// The change to make, or `None` if the entity is unchanged.
     pub(super) step: Option<Step>,
@@ -41,14 +41,15 @@ enum ValueInFile {
     Ended,
 }
 
-/// The body to store: the file's body, with the edits from outside the source that must survive.
+/// The body to store: the file's body, plus those edits through the admin API that an apply must not undo.
 struct Merged {
     body: Value,
     /// The fields in which an edit from outside the source was kept.
     kept: Vec<String>,
     /// The body as the file has it, if that differs from `body`.
     of_file: Option<Value>,
-    /// True if the ownership record must be rewritten even though the body may be unchanged.
+    /// True if the file has changed the fields that activate or deactivate the entity since the last apply.
+    /// The `Ownership` record must then be rewritten, even if the stored body stays the same.
     is_settled: bool,
 }
 
@@ -157,7 +158,7 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns the body that a source last gave its entity; `None` if that is unknown.
+    /// Returns the entity's body as the last apply set it, without later edits; `None` if that is unknown.
     pub(super) fn last_applied(
         &self,
         kind: EntityKind,
@@ -206,8 +207,8 @@ impl Planner<'_> {
                 }
                 ValueInFile::Given
             }
-            // Replace the hash with a random one, unless the key is revoked: a new hash would revive
-            // its identities.
+            // The file has dropped the value, so end it by storing a random hash. A revoked key keeps its
+            // hash, because a new one would let its `identities` authenticate again.
             (None, Some(before))
                 if earlier.supplies_value == Some(true)
                     && body["identities"].get(0).is_some()
@@ -311,7 +312,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the `retiring` list that the entity gets from its file. Only an apply can set that field.
+/// Returns the `retiring` list (former values that are still accepted) that the entity gets from its file. An
+/// apply can set that field, but a single write cannot.
 fn take_retiring(
     kind: EntityKind,
     body: &mut Value,
@@ -320,8 +322,8 @@ fn take_retiring(
     earlier: &Ownership,
 ) -> Result<Option<Value>, EntityWriteError> {
     let Some(written) = body.get("retiring") else {
-        // An exported file has neither the value nor `retiring`, so keep the stored list if this may be
-        // one.
+        // A file exported from a node has neither the value nor `retiring`. Keep the stored list if this file
+        // may be such an export.
         let may_be_export = value == ValueInFile::Kept
             || value == ValueInFile::Absent && earlier.supplies_value != Some(false);
         return Ok(before
@@ -418,8 +420,8 @@ fn value_warning(
     })
 }
 
-/// Replaces each reference in `body` with the value that the field has in `applied`, without reading
-/// it.
+/// Replaces each `env.` or `file.` reference in `body` with the value that the field has in `applied`,
+/// without reading the variable or file.
 fn assume_references(kind: EntityKind, body: &mut Value, applied: Option<&Value>) {
     if body["value"].as_str().is_some_and(is_reference) {
         remove_field(body, "value");

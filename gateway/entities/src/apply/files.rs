@@ -17,7 +17,7 @@ use gateway_config::problem::{FieldPath, Problem};
 use gateway_config::reference::{References, ResolvedText, TextSource, text_source};
 use gateway_config::schema::takes_references;
 
-/// The parsed files of a source.
+/// The parsed YAML files whose entities `tyr apply` sends to a node.
 #[derive(Debug)]
 pub struct SourceFiles {
     document: Document,

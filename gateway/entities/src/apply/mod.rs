@@ -79,7 +79,7 @@ pub struct DesiredEntity {
     pub body: Value,
 }
 
-/// A change of many entities.
+/// An apply or a rollback, which changes many entities in one transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Proposal<'a> {
     Apply(&'a ApplyRequest),
@@ -285,9 +285,9 @@ impl EntityService {
         Ok(set.planned(&live, &transaction.next))
     }
 
-    /// Stores and activates a proposal. Fails as stale if its plan's `state` differs from
-    /// `expected_state`. `watch` returns the watch to store: that of a new apply, or the final one of
-    /// the apply that is undone.
+    /// Stores and activates an apply or a rollback. Fails as stale if its plan's `state` differs from
+    /// `expected_state`. `watch` returns the state of `tyr apply --watch` to store in the history: the first
+    /// state of a new apply, or the final state of the apply that is undone.
     pub fn apply(
         &self,
         proposal: Proposal<'_>,

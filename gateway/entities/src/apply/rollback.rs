@@ -27,8 +27,8 @@ use gateway_config::encryption::{SECRET_FIELDS, masked_body, secret_values};
 use gateway_config::index::RecordKind;
 use gateway_config::problem::{EntityRef, Problem};
 
-/// Maximum rounds of dropping failing steps. Keeping one entity can require keeping another, as a key
-/// needs its team, and the team its customer.
+/// How often a rollback may drop the steps that fail validation and try again. Keeping one entity can require
+/// keeping another, as a key needs its team, and the team its customer.
 const ROUNDS_MAX: usize = 16;
 
 /// Groups of top-level fields within which one secret can replace another, such as `keys` and `auth`.
@@ -104,8 +104,8 @@ impl Planner<'_> {
         let mut target = match self.target(kind, past, current.as_ref(), left) {
             Ok(target) if target.is_some() || current.is_some() => target,
             result => {
-                // Check the permission even without a step: the response names the entity, and the
-                // apply counts as undone.
+                // Check the permission even though this entity does not change: the response names the
+                // entity, and the apply counts as undone.
                 self.author(
                     kind,
                     past,
@@ -179,11 +179,11 @@ impl Planner<'_> {
             copy_field(target, &restricted, "ceiling");
             copy_field(target, &restricted, "expires_at");
         }
-        // An automatic rollback acts for the apply's author, so it must respect the locks that bind a
-        // lead.
+        // An automatic rollback acts for the apply's author. If that was a lead, whose permissions cover only
+        // some teams or customers, the rollback must respect the same locked fields.
         actor.is_lead |= past.is_lead && actor.is_node();
-        // The author of a rollback does not learn a restored credential's value, so they do not become
-        // a holder.
+        // The author of a rollback does not learn a restored credential's value, so they are not recorded as
+        // someone who knows it.
         actor.accounts.clear();
         Ok(actor)
     }

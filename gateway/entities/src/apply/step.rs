@@ -31,7 +31,7 @@ pub(super) struct Step {
     pub(super) fields: Vec<ConfigChange>,
     pub(super) action: ChangeAction,
     pub(super) note: Option<String>,
-    /// The ownership after the step.
+    /// The record of which source manages the entity after this step.
     pub(super) ownership: Option<Ownership>,
     /// The `owner` of an admin token.
     pub(super) token_owner: Option<String>,
@@ -74,7 +74,7 @@ impl Step {
     }
 }
 
-/// All steps of a proposal.
+/// All changes that one apply or rollback makes, with one step for each changed entity.
 #[derive(Default)]
 pub(super) struct ChangeSet {
     pub(super) source: String,
@@ -85,7 +85,7 @@ pub(super) struct ChangeSet {
     pub(super) kept: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) state: Sha256,
-    /// The memory for the steps of an apply.
+    /// The memory that is reserved for `steps`.
     pub(super) memory: gateway_config::MemoryGrant,
 }
 

@@ -46,8 +46,8 @@ pub(super) struct BaseEntity {
 
 pub(super) struct CatalogKey {
     pub(super) entity: Arc<BundleEntity>,
-    /// True if an administrator has locked the key's `guardrails`, which approves any that a lead
-    /// chose.
+    /// True if an administrator has locked the key's `guardrails`. That counts as approval to send their
+    /// secrets to sites, even for guardrails that a team's lead chose.
     pub(super) has_locked_guardrails: bool,
     /// For a personal key: the person's access profile, and the record that makes a site count limits
     /// per person.
@@ -283,7 +283,7 @@ fn read_base(
     base
 }
 
-/// Replaces the masks and references in an entity of the file by their values.
+/// Replaces each `***` and each `env.` or `file.` reference in an entity of the file by its real value.
 fn with_secrets(
     kind: EntityKind,
     mut body: Value,

@@ -31,7 +31,7 @@ use gateway_config::content::side_call_filter;
 use gateway_config::index::{RecordKind, purge_name};
 use gateway_config::live::LiveConfig;
 
-/// The hub's source of bundles, which it builds from the running configuration.
+/// Builds the bundles, which are the configuration that a hub sends to each of its edge sites.
 pub struct SiteExporter {
     running: Arc<ActiveConfig>,
     last: Mutex<LastExport>,
@@ -58,7 +58,7 @@ struct LimitAdjustments {
     of_base: Vec<(CounterId, Arc<BundleEntity>)>,
 }
 
-/// The keys of a team with their records, and what they refer to.
+/// A team's virtual keys and their internal records, ready for a bundle, and the entities that they refer to.
 struct TeamExport {
     part: Arc<BundlePart>,
     references: BTreeSet<(EntityKind, Arc<str>)>,
@@ -75,8 +75,8 @@ impl SiteExporter {
     }
 
     fn updated_catalog(&self, catalog: Option<Catalog>, live: &Arc<LiveConfig>) -> Catalog {
-        // If the base is unchanged, avoid the lock: a write may hold it, and a revocation must not
-        // wait.
+        // If only virtual keys have changed, avoid the configuration lock, because a write may hold it, and a
+        // revocation must not wait.
         if let Some(mut catalog) = catalog
             && Arc::ptr_eq(&catalog.live.sites, &live.sites)
             && Arc::ptr_eq(&catalog.live.pricing.list, &live.pricing.list)
@@ -269,8 +269,8 @@ fn select_for_team(
             {
                 approved_guardrails.insert(Arc::clone(&guardrail));
             } else if provider.is_none() {
-                // Withhold the guardrail, because it contains the secret. The site then refuses the key
-                // and reports why.
+                // A team's lead chose this guardrail without approval, and it contains an API key, so
+                // withhold it. The site then refuses the virtual key and reports why.
                 continue;
             }
             references.insert((EntityKind::Guardrail, guardrail));

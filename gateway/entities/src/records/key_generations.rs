@@ -50,7 +50,8 @@ impl ActiveConfig {
         if has_history(entries, name) {
             return Some(KeyEvent::Added(value));
         }
-        // A key that an older version deleted has no history record, only a tombstone.
+        // A key that an older version of Tyr deleted has no history record. Only its deletion marker shows
+        // that the name was in use.
         let kind = EntityKind::VirtualKey;
         let was_deleted = state.tombstones.is_after(kind.into(), name, 0)
             || self
@@ -90,8 +91,8 @@ pub(super) fn after(
     if let Some(successor) = config.policy.seen_key(name)
         && let Some(predecessor) = next.predecessor.take()
     {
-        // Keys without a value share one hash per name. With another owner, treat the key as new and
-        // not as returning.
+        // Keys without a value get a hash derived from their name, so an equal hash does not prove that the
+        // same key has returned. If the team or customer differs, treat the key as new.
         let has_other_owner =
             (&predecessor.team, &predecessor.customer) != (&successor.team, &successor.customer);
         if has_other_owner && successor.hash == KeyHash::without_value(name) {

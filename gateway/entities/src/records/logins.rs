@@ -212,9 +212,9 @@ fn renew(
     Ok(())
 }
 
-/// Removes the fields of a written key that only repeat its person's assignment, so that they keep
-/// following the person's groups. Reads show these fields, and most clients write back what they have
-/// read.
+/// Removes the fields of a personal key, such as `team`, that only repeat what its person's groups give it,
+/// so that they keep following the groups. Reads show these fields, and most clients write back what they
+/// have read.
 pub(crate) fn without_assigned_fields(entries: &EntityIndex, name: &str, key: &mut Value) {
     let Some((assigned, _)) = entries.completed_key(name, &json!({"name": name}).to_string())
     else {

@@ -65,7 +65,7 @@ impl RecordWrite {
         }
     }
 
-    /// Returns a write that succeeds only if the store has the same state as `entries`.
+    /// Returns a write that succeeds only if this record in the store is still as `entries` has it.
     fn over(&self, entries: &EntityIndex) -> EntityWrite {
         let stored = entries.stored(self.class, &self.name);
         EntityWrite {

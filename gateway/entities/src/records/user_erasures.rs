@@ -8,7 +8,7 @@ use super::RecordWrite;
 use crate::{Actor, EntityService, EntityWriteError};
 use gateway_config::index::{EntityIndex, RecordKind};
 
-/// How many erasures are kept. The bundle of each site has all of them.
+/// How many records of erased end users are kept. Every edge site receives all of them.
 const SLOTS: usize = 1_000;
 
 impl EntityService {
@@ -32,7 +32,7 @@ impl EntityService {
     }
 }
 
-/// Returns a free slot, or else the oldest one.
+/// Returns the name for the next erasure record: an unused number below `SLOTS`, or else the oldest record's.
 fn next_slot(entries: &EntityIndex) -> String {
     (0..SLOTS)
         .map(|slot| slot.to_string())

@@ -51,7 +51,7 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Returns the name of the owner whose id is in `field`.
+    /// Returns Tyr's name of the entity of this `kind`, such as a team, whose Bifrost id is in `field`.
     pub(super) fn owner(
         &mut self,
         node: &'a SourceNode,

@@ -56,7 +56,8 @@ struct BifrostImport<'a> {
     providers: BTreeMap<&'a str, Vec<usize>>,
     /// Provider index and key index of credentials, by id and by name.
     credentials: BTreeMap<&'a str, Vec<(usize, usize)>>,
-    /// The allowed models of each owner. They are written last, once all models are known.
+    /// The models that each credential, and each provider of a virtual key, allows. They are written last,
+    /// once all models are known.
     permissions: Vec<(ModelListOwner, Permissions)>,
     splits: Vec<Split>,
     /// Names of customers, teams and virtual keys by (kind, id).
@@ -273,7 +274,7 @@ impl<'a> BifrostImport<'a> {
         Some(format!("{vendor}/{model}"))
     }
 
-    /// Sets the entry of the price list that an alias uses.
+    /// Makes the model named `alias` use the price list's entry for `model`.
     fn set_listed(&mut self, provider: usize, alias: &str, model: &str) {
         let listed = self.listed(provider, model);
         let listed = listed.unwrap_or_else(|| model.to_owned());

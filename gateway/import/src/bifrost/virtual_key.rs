@@ -18,7 +18,8 @@ struct GrantDraft {
     part: (u64, u64),
 }
 
-/// Scale at which fractions of a weight become whole numbers.
+/// Weights are multiplied by this before they are divided among addresses, so that the integer division loses
+/// little precision.
 const FINE: u64 = 1_000_000;
 
 impl<'a> BifrostImport<'a> {
@@ -148,7 +149,7 @@ impl<'a> BifrostImport<'a> {
         }
     }
 
-    /// Adds the drafts for one provider of the source, one per address.
+    /// Adds the grants for one provider of a virtual key to `drafts`, one per address of the provider.
     fn drafts(
         &mut self,
         node: &'a SourceNode,

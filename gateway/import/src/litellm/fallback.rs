@@ -61,7 +61,7 @@ fn follow<'a>(names: &[&'a str], stated: &Fallbacks<'a>, depth: usize, tried: &m
 }
 
 impl<'a> LiteLlmImport<'a> {
-    /// Adds the aliases. An alias has the same choices as its model.
+    /// Adds the aliases. An alias lists the same `provider/model` names as the model that it stands for.
     pub(super) fn finish_aliases(&mut self, root: &'a SourceNode) {
         for (alias, target) in alias_lists(root) {
             let model = target.as_text().or_else(|| target.text("model"));

@@ -21,7 +21,7 @@ pub(super) struct Limit {
     pub(super) comment: &'static str,
 }
 
-/// A budget in the source.
+/// The fields that define one budget in the imported file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BudgetNode<'a> {
     pub(crate) amount: &'a SourceNode,
@@ -161,7 +161,6 @@ impl Limits {
         }
     }
 
-    /// Names each of these limits.
     pub(crate) fn set_name(&mut self, name: Option<&str>) {
         for limit in &mut self.0 {
             limit.name = name.map(str::to_owned);

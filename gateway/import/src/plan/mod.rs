@@ -35,11 +35,11 @@ pub(crate) struct ImportPlan {
     pub(crate) mcp_servers: Vec<McpServer>,
     /// Name and secret reference of each token.
     pub(crate) admin_tokens: Vec<(String, String)>,
-    /// References to the encryption keys. The first key encrypts, and all keys decrypt.
+    /// The `env.` or `file.` references to the encryption keys. The first key encrypts, and all keys decrypt.
     pub(crate) encryption_keys: Vec<String>,
     pub(crate) providers: Vec<Provider>,
     pub(crate) models: Vec<Model>,
-    /// Name and choices of each alias.
+    /// The name of each alias, and the models that may serve it, in order.
     pub(crate) aliases: Vec<(String, Vec<String>)>,
     pub(crate) customers: Vec<Owner>,
     pub(crate) teams: Vec<Owner>,
@@ -101,9 +101,9 @@ pub(crate) struct Network {
     /// The delay before the first retry, in milliseconds.
     pub(crate) backoff_min: Option<u64>,
     pub(crate) backoff_max: Option<u64>,
-    /// CA certificates in PEM, or a reference to them.
+    /// CA certificates in PEM, or an `env.` or `file.` reference to them.
     pub(crate) ca: Option<String>,
-    /// A reference to a client certificate with its key.
+    /// An `env.` or `file.` reference to a client certificate with its key.
     pub(crate) identity: Option<String>,
     pub(crate) proxy: Option<String>,
     pub(crate) headers: Vec<(String, String)>,

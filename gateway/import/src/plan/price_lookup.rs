@@ -126,7 +126,7 @@ pub(crate) fn listed_mode(provider: &Provider, upstream_name: &str) -> Option<Mo
     by_itself(&builtin(), provider, upstream_name).map(|listed| listed.facts.mode)
 }
 
-/// Returns the entry that Tyr finds without `catalogue_name`.
+/// Returns the price list entry that Tyr finds for a model that has no `catalogue_name`.
 fn by_itself<'l>(
     list: &'l PriceList,
     provider: &Provider,

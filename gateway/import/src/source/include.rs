@@ -61,7 +61,8 @@ fn read(file: &Path) -> Result<SourceNode, ImportError> {
     yaml(&decode(&fs::read(file)?)?)
 }
 
-/// Takes the configuration out of the values of the chart, or of a chart that depends on it.
+/// If the file has the values of LiteLLM's Helm chart, or of a chart that depends on it, takes LiteLLM's
+/// configuration out of them.
 fn take_chart_config(root: &mut SourceNode) -> Option<SourceNode> {
     if root.field("model_list").or(root.field("include")).is_some() {
         return None;
@@ -70,7 +71,8 @@ fn take_chart_config(root: &mut SourceNode) -> Option<SourceNode> {
         Value::Map(charts) => charts.iter_mut().find_map(|(_, it)| it.take(CHART_FIELD)),
         _ => None,
     })?;
-    // Strip the chart's prefix from all paths, because the reasons for notes are looked up by path.
+    // Strip the chart's prefix from all paths, because the explanation for a field that is not imported is
+    // looked up by its path.
     let prefix = format!("{}.", inner.at.path);
     inner.change_positions(&|at| at.path = at.path.replacen(&prefix, "", 1));
     Some(inner)

@@ -62,8 +62,8 @@ impl Notes {
         }
     }
 
-    /// Adds a note for every value that was not read. A section without its own
-    /// reason is listed field by field, because the reasons may differ.
+    /// Adds a note for every value that the import has not read. `reason` returns the explanation for a path.
+    /// A section without one is listed field by field, because the explanations may differ.
     pub(crate) fn add_unread(
         &mut self,
         node: &SourceNode,

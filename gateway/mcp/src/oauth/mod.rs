@@ -95,7 +95,7 @@ struct IssuedToken {
     valid_until: Option<Instant>,
 }
 
-/// The response to a token request.
+/// The JSON body of a successful response from a token endpoint (RFC 6749, section 5.1).
 #[derive(Deserialize)]
 struct TokenResponse {
     access_token: String,

@@ -120,7 +120,7 @@ impl Endpoint {
         *request.uri_mut() = self.below(prefix.unwrap_or(self.base_path.path()), path, query);
         match alternative {
             None => self.dispatch(request, progress).await,
-            // The future is boxed, because only requests before the right prefix is learned need it.
+            // Box this future to keep the caller's small. It runs only until the right path prefix is known.
             Some(other) => {
                 let again = self.below(other, path, query);
                 Box::pin(self.send_to_either(request, again, progress)).await

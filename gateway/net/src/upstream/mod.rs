@@ -97,7 +97,8 @@ pub struct UpstreamConfig {
     pub responses_api: ResponsesApi,
     /// Requests usage in streams if the client did not.
     pub usage_in_stream: bool,
-    /// Reads a response to its end after its client has disconnected; `None`: only for strict limits.
+    /// Whether a response is read to its end after its client has disconnected. With `None`, it is read only
+    /// if a strict limit applies to the request.
     pub complete_on_disconnect: Option<bool>,
     /// Forwards the client's own credential.
     pub pass_client_credential: bool,

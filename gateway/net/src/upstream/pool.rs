@@ -31,7 +31,7 @@ type EndpointStates = HashMap<(Arc<str>, Uri), Arc<EndpointState>>;
 /// The health of credentials, by the provider's name and the id of the secret.
 type CredentialStates = HashMap<(Arc<str>, u64), Arc<TargetHealth>>;
 
-/// The credentials that clouds issue, by the provider's name and the id of the placeholder.
+/// The credentials that clouds issue, by the provider's name and the id of `CloudAuth::placeholder`.
 type CloudCredentials = HashMap<(Arc<str>, u64), Arc<CloudCredential>>;
 
 /// The clients in use, by origin and connection settings.

@@ -165,8 +165,8 @@ pub(crate) fn base_path(path: &str, endpoint: Option<&str>) -> String {
     base.strip_suffix("/v1").unwrap_or(base).to_owned()
 }
 
-/// The name under which a tier is priced; `None` for the standard price. `priority` is capacity that
-/// was paid for in advance, at the standard price.
+/// Returns the name under which a service tier is priced, or `None` for the standard price. Anthropic's
+/// `priority` tier is capacity that was paid for in advance, so it has the standard price.
 pub(crate) fn service_tier(word: &str) -> Option<&str> {
     (word != "priority").then_some(word)
 }

@@ -28,9 +28,9 @@ pub(crate) struct AnthropicUsage {
     searches: u64,
     /// True if the response has run code and pays for it. Code is free beside a web search or fetch.
     pays_container: bool,
-    /// The total usage of the calls that the top-level counts include.
+    /// The total usage of the model calls in `iterations` that the message's own `usage` counts include.
     covered: Usage,
-    /// The total usage of the calls that the top-level counts omit, such as compactions and advisors.
+    /// The total usage of the other model calls, such as those that compact the context or ask an advisor.
     beside: Usage,
     /// The prompt tokens of the first call, if that call is a compaction or an advisor. A stream reports
     /// these tokens as its first top-level counts.
@@ -178,7 +178,7 @@ impl AnthropicUsage {
         }
     }
 
-    /// The buckets so far; `None` if no usage was reported.
+    /// Returns the usage so far by kind of token, or `None` if no usage was reported.
     pub(crate) fn buckets(&self) -> Option<Usage> {
         if self.counts.input.is_none() && self.counts.output.is_none() {
             return None;

@@ -101,7 +101,7 @@ pub(crate) fn error_body(error: &ErrorBody<'_>) -> Value {
     json!({"error": {"code": error.status, "message": error.message, "status": error.kind}})
 }
 
-/// An entry of `GET /v1beta/models`.
+/// Returns a model's entry in the response to `GET /v1beta/models`.
 pub(crate) fn model(model: &VisibleModel) -> Value {
     json!({
         "name": format!("models/{}", model.name),

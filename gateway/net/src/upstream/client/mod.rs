@@ -158,7 +158,7 @@ impl Client {
     ) -> Result<Response<WireBody>, SendError> {
         let response = match slot {
             Slot::Http1(mut pooled) => {
-                // Only HTTP/2 can refuse a request unprocessed, so no copy is kept.
+                // Only HTTP/2 can refuse a request unprocessed, so no copy is kept for a resend.
                 let response = pooled
                     .connection
                     .send(std::mem::take(request), &self.host)
@@ -290,7 +290,7 @@ impl Client {
         self.drain_if(|| true);
     }
 
-    /// Drains only the connections that have delivered no response since `since`.
+    /// Stops reusing the connections that have delivered no response since `since`.
     pub(super) fn drain_silent(&self, since: Instant) {
         for pool in self.pools.pin().values() {
             pool.lock().drain_silent(since);

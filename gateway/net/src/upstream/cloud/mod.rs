@@ -41,9 +41,9 @@ use super::renewal::Renewal;
 use super::secret::Secret;
 use crate::clock::{self, NodeClock, SystemClock};
 
-/// Timeout of a whole lookup, which may ask several services.
+/// The timeout for obtaining a credential from a cloud (a lookup), which may ask several services.
 const LOOKUP_TIME: Duration = Duration::from_secs(15);
-/// Longest time that a request waits for a lookup.
+/// The longest time that a request waits for a credential to be obtained.
 const REQUEST_WAIT: Duration = Duration::from_secs(5);
 /// Shortest time between two lookups because a file has changed or the credential has expired.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
@@ -400,8 +400,8 @@ impl CloudCredential {
         }
     }
 
-    /// Replaces the placeholder in a request by the cloud's token or signature. A request that carries the
-    /// client's own credential is left unchanged.
+    /// Replaces the stand-in key from [`CloudAuth::placeholder`] in a request by the cloud's token or
+    /// signature. A request that carries the client's own credential is left unchanged.
     pub(super) fn authorize(&self, request: &mut Request<Full<Bytes>>) -> Result<(), SendError> {
         let Some(name) = placeholder_header(request).cloned() else {
             return Ok(());
@@ -461,7 +461,8 @@ impl Issued {
     }
 }
 
-/// The header that holds the placeholder; `None` if the request has the client's own credential.
+/// Returns the header with the stand-in key from [`CloudAuth::placeholder`], or `None` if the request has the
+/// client's own credential.
 fn placeholder_header(request: &Request<Full<Bytes>>) -> Option<&HeaderName> {
     let mut headers = request.headers().iter();
     headers.find_map(|(name, value)| value.is_sensitive().then_some(name))

@@ -135,8 +135,8 @@ impl ActiveRequest {
         }
     }
 
-    /// Records that the model has begun to respond. A long stream must close a circuit before its
-    /// end, so a failure may still follow. Only the first call has an effect.
+    /// Records a success as soon as the model begins to respond, so that a circuit breaker need not wait for
+    /// the end of a long stream to close. A failure may still follow. Only the first call has an effect.
     pub fn succeeded(&mut self) {
         if std::mem::replace(&mut self.has_succeeded, true) {
             return;
@@ -201,7 +201,8 @@ impl ActiveRequest {
         circuit.breaker().last_success > Some(self.began)
     }
 
-    /// Records the provider's rate limits for this credential and model, and the smallest share that remains.
+    /// Records the rate limits that the provider reports for this credential and model, and what fraction is
+    /// left of the request or token limit, whichever is less.
     pub fn note_rate_limit(&self, levels: &QuotaLevels) {
         let Some(credential) = &self.credential else {
             return;

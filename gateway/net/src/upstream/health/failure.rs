@@ -55,7 +55,7 @@ impl CooldownReason {
     }
 }
 
-/// The properties of a request that may explain its failure. The default explains none.
+/// The properties of a request that may explain its failure. In the default value, all are unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTraits {
     /// The bytes of the request's body plus its requested output, or `None` if unknown.
@@ -65,7 +65,7 @@ pub struct RequestTraits {
 }
 
 impl RequestTraits {
-    /// What two failed requests have in common.
+    /// Returns what two failed requests have in common: the smaller size, and the caller if it is the same.
     pub(super) fn shared_with(self, other: Self) -> Self {
         Self {
             size: self.size.min(other.size),

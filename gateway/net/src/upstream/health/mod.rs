@@ -35,11 +35,13 @@ use std::time::{Duration, Instant};
 
 use super::{Endpoint, Upstream};
 
-/// The least factor for the weight of a part that works, so that its recovery is noticed.
+/// The smallest factor by which failures or slowness scale the load balancing weight of an endpoint or
+/// credential. It still gets some requests, so that its recovery is noticed.
 const MIN_WEIGHT: f64 = 0.02;
 
 impl Upstream {
-    /// Updates weights and forgets old failures, `elapsed` after the previous call.
+    /// Updates the load balancing weights and forgets old failures. `elapsed` is the time that has passed
+    /// since the previous call.
     pub fn maintain_health(&self, elapsed: Duration, now: Instant) {
         self.retry_budget.decay(elapsed);
         for credential in &self.credentials {

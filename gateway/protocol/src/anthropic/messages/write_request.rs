@@ -442,6 +442,6 @@ fn place_breakpoints(body: &mut Body<'_>, notes: &mut Notes) {
     let mut marks: Vec<&mut Option<CacheControl>> = prefix.collect();
     let prefix_len = marks.len();
     marks.extend(turns.map(|block| &mut block.cache_control));
-    // Anthropic's own API counts a run of parallel calls as one block.
+    // `new_len` is 0, because Anthropic's own API counts a run of parallel tool calls as one block.
     conversation::place_breakpoints(marks, prefix_len, 0, comes_again, notes);
 }

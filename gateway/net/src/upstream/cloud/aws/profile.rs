@@ -25,7 +25,8 @@ enum ProfileSource {
 }
 
 impl AwsAuth {
-    /// Returns the credentials of the selected profile, or `None` to leave the profile to the library.
+    /// Returns the credentials of the selected AWS profile, or `None` if the AWS signing library should
+    /// resolve the profile itself.
     pub(super) async fn profile_credential(
         &self,
         context: &Context,
@@ -109,7 +110,8 @@ pub(super) async fn missing_from_files(context: &Context) -> Option<String> {
     (!load(context, None).await.is_some_and(has_settings)).then_some(name)
 }
 
-/// Reads a profile; `None` if the files are not valid, which the library reports.
+/// Reads an AWS profile. Returns `None` if the shared AWS files are invalid, which the AWS signing library
+/// reports later.
 async fn load(context: &Context, name: Option<&str>) -> Option<Profile> {
     let shared = SharedConfig::new();
     let shared = match name {
