@@ -24,7 +24,8 @@ pub enum StoreError {
     /// The files of the database are corrupt. The operator restores a backup.
     #[error("the database is damaged ({finding}): restore an intact backup")]
     Damaged { finding: String },
-    /// The database cannot store every text. Nothing was changed; another database is needed.
+    /// The database's encoding is not UTF-8, so it cannot store all characters. Nothing was changed. The
+    /// operator must create another database.
     #[error(
         "the database uses the encoding {found}, but Tyr needs UTF8. Create a database with \
          {create} and configure it in `store`"
@@ -74,11 +75,12 @@ pub enum StoreError {
          `encryption.keys`"
     )]
     AuditKeyMissing { known: String },
-    /// The audit log was altered, or the value of the key that it was signed with has changed.
-    /// Nothing was written, because another row would hide it.
+    /// The audit log was altered, or the value of the key that it was signed with has changed. Nothing was
+    /// written, because a new row would hide the alteration.
     #[error("the audit log is not valid at row {seq}: run `tyr audit verify`")]
     AuditBroken {
-        /// The row that failed the check; 0 if the log has rows but no head.
+        /// The number of the row that failed the check. It is 0 if the log has rows but lacks its head, the
+        /// separately stored reference to the last row.
         seq: u64,
     },
 }

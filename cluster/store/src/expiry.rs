@@ -46,7 +46,8 @@ pub fn cutoff(store: &dyn SqlStore, kept: Duration) -> Result<Timestamp, StoreEr
     ))
 }
 
-/// Returns the time of the oldest removable row in a range. For sums, that is the end of their day.
+/// Returns the time of the oldest removable row in a range. The time of a daily usage sum is the end of its
+/// day.
 pub fn oldest(
     store: &dyn SqlStore,
     data: RetainedData,
@@ -78,8 +79,8 @@ pub fn oldest(
 
 /// Removes a batch of the daily sums before `end`.
 pub fn purge_sums(store: &dyn SqlStore, end: Timestamp) -> Result<(), StoreError> {
-    // The coverage is updated before rows are deleted, so that no report mistakes a partly deleted
-    // day for a whole one.
+    // `usage_coverage` tells reports how far back the sums are complete. It is updated before rows are
+    // deleted, so that no report mistakes a partly deleted day for a whole one.
     let mut update = Statement::new("UPDATE usage_coverage SET sums_from_ms = ");
     store.execute(
         update
@@ -101,8 +102,8 @@ pub fn purge_sums(store: &dyn SqlStore, end: Timestamp) -> Result<(), StoreError
     Ok(())
 }
 
-/// Removes the expired sums of five minutes, and a batch of the rollups that have expired or whose
-/// records were removed. Returns true if there may be more.
+/// Removes the expired five-minute usage sums. Also removes a batch of the rollups (the sums in
+/// `usage_rollup`) that have expired or whose records were removed. Returns true if there may be more.
 pub fn purge_intervals(store: &dyn SqlStore) -> Result<bool, StoreError> {
     let expired = cutoff(store, Duration::from_millis(INTERVALS_KEPT_MS))?;
     let end = expired.max(coverage::records_from(store)?.unwrap_or_default());

@@ -22,20 +22,21 @@ use policy::{Cell, Timestamp};
 
 use crate::error::StoreError;
 
-/// The task whose lease is required to seal windows.
+/// The name of the leader task that seals windows, which means storing the final total of a limit's ended
+/// calendar period. Only the holder of this task's lease may do so.
 pub const SEAL_TASK: &str = "seal";
 
 /// The scope of tasks that one node performs for the whole cluster.
 pub const CLUSTER_SCOPE: &str = "cluster";
 
-/// Time from the end of a window until it is sealed, in milliseconds. Later usage is recorded as
-/// late.
+/// The time from the end of a limit's window until it is sealed, in milliseconds. Sealing makes the window's
+/// total final, so usage that arrives after it is recorded separately as late.
 pub const SEAL_AFTER_MS: u64 = 5 * 60 * 1_000;
 
 /// Retention of sealed windows after their end, in milliseconds: a year and a month.
 pub const SEALED_KEPT_MS: u64 = 400 * 24 * 3_600 * 1_000;
-/// How long the cells of an ended window are kept, in milliseconds. It exceeds the clock
-/// differences between nodes.
+/// How long the cells (each process's counts) of a limit's window are kept after its end, in milliseconds. It
+/// exceeds the clock differences between nodes.
 pub(super) const ENDED_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 fn needs_postgres(action: &'static str) -> StoreError {
@@ -45,17 +46,19 @@ fn needs_postgres(action: &'static str) -> StoreError {
 /// The part of a store that clusters use. A cluster needs Postgres, so SQLite keeps most default
 /// methods. Calls block; none is made on a request's path.
 pub trait ClusterStore {
-    /// Reads the settled cells that have not expired at `now`, per origin. Each has the larger of
-    /// the total that its origin reported and the sum of its records.
+    /// Reads the cells that have not expired at `now`. A cell is the settled usage of one process (its
+    /// origin) on one limit in one period. Each has the larger of the total that the process reported and the
+    /// sum of its usage records.
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError>;
 
-    /// Raises the reported total of each cell to its `used`, if that is larger. The usage records
-    /// behind a total may arrive later, and do not count twice.
+    /// Stores the usage totals that processes report: each stored cell is raised to `used`, if that is
+    /// larger. The usage records behind a total may arrive later, and do not count twice.
     fn flush_cells(&self, cells: &[(Origin, WireCell)]) -> Result<(), StoreError>;
 
-    /// Marks these processes as folded, and moves some of their cells and leases into the totals.
-    /// Returns true if more are left. [`Self::cells_by_origin`] returns the set of folded processes
-    /// as marker cells, and [`Self::flush_cells`] accepts it in that form.
+    /// Folds these ended processes, which means merging their cells and leases into totals that all ended
+    /// processes share. One call moves only some rows, and returns true if more are left.
+    /// [`Self::cells_by_origin`] returns the set of folded processes as marker cells, which carry no usage,
+    /// and [`Self::flush_cells`] accepts it in that form.
     fn fold(&self, _ended: &Folded) -> Result<bool, StoreError> {
         Err(needs_postgres("fold ended processes"))
     }
@@ -67,8 +70,8 @@ pub trait ClusterStore {
         Err(needs_postgres("remove expired counters"))
     }
 
-    /// Renews the heartbeat of a node, unless a later boot has replaced this one. `tag`
-    /// authenticates it.
+    /// Renews the heartbeat of a node, unless a later process of the same node has written one. `tag`
+    /// authenticates the heartbeat.
     fn heartbeat(
         &self,
         _origin: Origin,
@@ -80,12 +83,14 @@ pub trait ClusterStore {
         Err(needs_postgres("store a heartbeat"))
     }
 
-    /// Stores claims to strict limits and decides requests for leases, in one transaction.
+    /// Stores what nodes report about their leases, and decides their requests for leases, in one
+    /// transaction. A lease is the part of a strict limit that one node may use.
     fn lease_limits(&self, _call: &LeaseCall) -> Result<LeaseGrants, StoreError> {
         Err(needs_postgres("lease strict limits"))
     }
 
-    /// Reads the leases of strict limits that count at `now` and whose holders cannot be polled.
+    /// Reads the ledger: the leases of strict limits that count at `now` and are held by failed nodes or edge
+    /// sites. Nodes cannot ask such holders directly.
     fn read_ledger(
         &self,
         _since: Option<&LedgerCursor>,
@@ -94,12 +99,14 @@ pub trait ClusterStore {
         Ok(LedgerUpdate::default())
     }
 
-    /// Releases the stranded leases of all processes of the node with this name.
+    /// Releases the stranded leases of all processes of the node with this name. A lease of a strict limit is
+    /// stranded once its holder has stopped renewing it.
     fn forget_leases(&self, _node: &str, _now: Timestamp) -> Result<ForgottenLeases, StoreError> {
         Ok(ForgottenLeases::default())
     }
 
-    /// Reads the times of the database server. `None`: the store runs in this process.
+    /// Reads the database server's clock and the start of its newest usage record. Returns `None` if the
+    /// database runs in this process.
     fn server_time(&self) -> Result<Option<ServerTime>, StoreError> {
         Ok(None)
     }
@@ -110,7 +117,7 @@ pub trait ClusterStore {
         0
     }
 
-    /// Reads the heartbeats of the last days, ordered by node.
+    /// Reads the latest heartbeat of each node, ordered by node. A stopped node stays listed for some days.
     fn heartbeats(&self) -> Result<Vec<HeartbeatRow>, StoreError> {
         Err(needs_postgres("read heartbeats"))
     }
@@ -134,7 +141,8 @@ pub trait ClusterStore {
         term: u64,
     ) -> Result<(), StoreError>;
 
-    /// Returns the latest term of a task; `None` if there was none.
+    /// Returns the latest term of a leader task, a number that grows with each new lease of the task. Returns
+    /// `None` if no node has ever held the lease.
     fn current_term(&self, scope: &str, task: &str) -> Result<Option<u64>, StoreError>;
 
     /// Stores the result of a leader task. Returns false and changes nothing if a larger term is
@@ -148,8 +156,8 @@ pub trait ClusterStore {
         Err(needs_postgres("read task results"))
     }
 
-    /// Seals the calendar windows that have ended, see [`WindowSealRequest`]. Other windows are not
-    /// affected.
+    /// Seals the calendar windows of limits that have ended, which means storing their final totals.
+    /// [`WindowSealRequest`] selects the windows. Other kinds of windows are not affected.
     fn seal_windows(&self, _sealing: WindowSealRequest) -> Result<WindowSealResult, StoreError> {
         Err(needs_postgres("seal windows"))
     }
@@ -175,7 +183,7 @@ pub struct ServerTime {
     pub newest_record: Option<Timestamp>,
 }
 
-/// A request to seal or remove windows.
+/// A request to seal ended windows of limits (store their final totals), or to remove sealed ones.
 #[derive(Clone, Copy, Debug)]
 pub struct WindowSealRequest {
     /// The process that holds the lease of [`SEAL_TASK`] for the whole cluster.
@@ -188,7 +196,7 @@ pub struct WindowSealRequest {
     pub limit: u32,
 }
 
-/// The result of one [`WindowSealRequest`].
+/// What one call of `seal_windows` or `purge_sealed` has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WindowSealResult {
     /// Number of windows sealed or removed.
@@ -206,7 +214,7 @@ pub struct WindowSealResult {
 #[derive(Clone)]
 pub struct EntityChangeNotifier(Arc<dyn Fn() + Send + Sync>);
 
-/// Converts a duration to milliseconds, as databases take it.
+/// Converts a duration to milliseconds as an `i64`, the integer type of the databases. It saturates.
 pub(super) fn millis(length: Duration) -> i64 {
     i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
 }

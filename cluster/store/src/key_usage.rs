@@ -15,8 +15,8 @@ use crate::error::StoreError;
 /// The maximum number of keys whose last use one statement reads.
 const BATCH_KEYS: usize = 250;
 
-/// The maximum number of key names by which the daily sums are filtered. It is enough for all
-/// machine keys of a full page of people.
+/// The maximum number of key names by which the daily usage sums are filtered. It is enough for a full page
+/// of the list of people, who have one key for each of their machines.
 const FILTER_KEYS: usize = 5_000;
 
 /// Which number to read for each virtual key.
@@ -28,7 +28,7 @@ pub enum KeyMeasure {
     LastUse,
 }
 
-/// Selects one measure of some keys.
+/// A query for the spend or the last use of some virtual keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyUsageQuery<'a> {
     pub measure: KeyMeasure,
@@ -80,7 +80,8 @@ fn spend(keys: &[String], since: Timestamp) -> Statement {
 }
 
 fn last_use(keys: &[String]) -> Statement {
-    // With `=` in place of the range, Postgres may walk the primary key, to its end for an unused key.
+    // The key is matched with `BETWEEN` on purpose. With `=`, Postgres may scan the primary key's index
+    // instead, and would read all of it for a virtual key that has no records.
     let mut select = Statement::new(
         "SELECT max(started_at_ms) || ' ' || virtual_key FROM usage_record WHERE request_id IN (
             SELECT (SELECT request_id FROM usage_record

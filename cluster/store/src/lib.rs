@@ -107,18 +107,20 @@ pub use self::traffic::{Traffic, TrafficResult, TrafficRow};
 pub use self::usage_log::{DailyTokens, DailyUsage, TokenCounts, UsageLog};
 pub use self::yielding::yielding;
 
-/// A position in the order in which a store accepted the usage records of one origin. Positions of
-/// different origins are not comparable with each other, only with the position in [`LoadedCells`].
+/// A position in the order in which a store accepted the usage records of one origin (one run of a node).
+/// Positions of different origins are not comparable with each other, only with the position in
+/// [`LoadedCells`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordPosition(pub i64);
 
-/// The origin of cells that are sums over all origins.
+/// The placeholder origin of a cell that holds the summed usage of all processes instead of one.
 pub const ALL_ORIGINS: Origin = Origin {
     node: UNKNOWN_NODE,
     boot: 0,
 };
 
-/// All settled cells at one moment.
+/// The stored usage of all limits at one moment, without reservations. Each cell is what one process (its
+/// origin) has counted on one limit in one period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedCells {
     /// Cells per origin, or sums of [`ALL_ORIGINS`].
@@ -138,7 +140,7 @@ const USAGE_PURGE_BATCH: u32 = 10_000;
 /// seen. It is so large that every node notices it, and no revision is used twice.
 pub const REVISION_GAP: u64 = 1 << 20;
 
-/// Options for reading settled cells.
+/// Options for [`Store::load`], which reads the stored usage of all limits.
 #[derive(Clone, Copy, Debug)]
 pub struct CellLoadOptions {
     /// Cells that expire up to this time are omitted.
@@ -152,10 +154,11 @@ pub struct CellLoadOptions {
     pub tailed_origin: Option<Origin>,
 }
 
-/// A position among all cells: counter, epoch and the number of the origin.
+/// A position among all stored cells, for paging. It consists of the counter's name, the epoch (the number of
+/// a period) and the number that identifies the process.
 pub type CellCursor = (String, i64, i64);
 
-/// The cells that one origin added between two positions.
+/// The usage that one process's records have added to limits between two [`RecordPosition`]s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddedCells {
     /// Sums of the charges, sorted by counter and epoch.
@@ -166,7 +169,7 @@ pub struct AddedCells {
     pub complete: bool,
 }
 
-/// The selection of one page of records.
+/// A query for one page of usage records, newest first.
 #[derive(Clone, Copy, Debug)]
 pub struct UsageQuery<'a> {
     /// Maximum number of records of the page.
@@ -175,7 +178,7 @@ pub struct UsageQuery<'a> {
     pub older_than: Option<&'a str>,
 }
 
-/// One page of records.
+/// One page of usage records, with the cursor for the next page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UsagePage {
     /// The records of the page, newest first. There may be fewer than requested, or none, even if
@@ -195,7 +198,7 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// Reads the settled cells that have not expired, as of one moment. Does not block writers.
     fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError>;
 
-    /// Reads the cells per origin.
+    /// Like [`Store::load`], but always keeps the usage of each process separate.
     #[cfg(any(test, feature = "testing"))]
     fn load_cells(&self, now: Timestamp) -> Result<LoadedCells, StoreError> {
         self.load(CellLoadOptions {
@@ -205,14 +208,16 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         })
     }
 
-    /// Merges the cells of processes that started before `me`, because each start adds a row per counter.
-    /// Handles some thousand cells after the cursor, and returns the next cursor, or `None` at the end. Does
-    /// nothing while a cluster uses the store, because its nodes count per origin.
+    /// Merges the cells (the stored usage of limits) of processes that started before `me`, because each
+    /// start adds a row per counter. Handles a few thousand cells after the cursor, and returns the next
+    /// cursor, or `None` at the end. Does nothing while a cluster uses the store, because its nodes count per
+    /// process.
     fn merge_cells(&self, me: Origin, after: &CellCursor)
     -> Result<Option<CellCursor>, StoreError>;
 
-    /// Returns the charges of the next `limit` records of `origin` after `after`. Records without a
-    /// node, written by earlier versions, are selected by their boot alone.
+    /// Returns what the next `limit` usage records of the process `origin` after `after` have added to
+    /// limits. Earlier versions stored no node in a record, so their records are selected by the process's
+    /// boot number alone.
     fn added_cells(
         &self,
         origin: Origin,
@@ -220,7 +225,7 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         limit: u32,
     ) -> Result<AddedCells, StoreError>;
 
-    /// Removes cells that have expired at `now`. Returns their number.
+    /// Removes the cells (the stored usage of limits) that have expired at `now`. Returns their number.
     fn expire_cells(&self, now: Timestamp) -> Result<u64, StoreError>;
 
     /// Reads one record by its request id.
@@ -240,7 +245,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
         None
     }
 
-    /// Reads the usage records and totals of counters as of one moment. Does not block writers.
+    /// Reads the stored totals of limits together with their usage records, as of one moment, so that the
+    /// caller can compare the two. Does not block writers.
     fn reconcile(&self, query: &ReconciliationQuery) -> Result<StoredUsage, StoreError>;
 
     /// Adds up usage for a report, as of one moment. Does not block writers.
@@ -273,11 +279,12 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// another virtual key.
     fn objects(&self, ids: &[&str], owner: &str) -> Result<Vec<StoredObject>, StoreError>;
 
-    /// Reads one page of the listed objects of a virtual key.
+    /// Reads one page of the objects that providers keep for a virtual key. Only objects that are stored with
+    /// a body are listed.
     fn list_objects(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError>;
 
-    /// Assigns pending jobs that no other node watches to `node`, for the duration `lease`. Returns
-    /// these jobs together with the ones that the node already watches.
+    /// Assigns pending jobs, such as batches at a provider, to `node` for the duration `lease`, unless
+    /// another node watches them. Returns these jobs together with the ones that the node already watches.
     fn claim_jobs(
         &self,
         node: NodeKey,
@@ -315,7 +322,8 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
     /// Reads up to `limit` rows of the audit log that follow row `after_seq`, in order.
     fn audit_rows(&self, after_seq: u64, limit: u32) -> Result<Vec<AuditRow>, StoreError>;
 
-    /// Reads the head of the audit log; `None` if the log is empty.
+    /// Reads the audit log's head, the separately stored number and hash of its last row. Returns `None` if
+    /// the log is empty.
     fn audit_head(&self) -> Result<Option<AuditHead>, StoreError>;
 
     /// Removes a batch of the usage records that began in a range, oldest first, after writing them
@@ -378,7 +386,6 @@ pub trait Store: ClusterStore + Send + Sync + Debug {
 pub struct StoreCopySummary {
     /// Virtual keys and all other entities created through the API, including deleted ones.
     pub entities: u64,
-    /// Usage records.
     pub usage_records: u64,
     /// Counters of limits and budgets, one for each window.
     pub counters: u64,
@@ -420,7 +427,8 @@ fn entity_after(write: &EntityWrite, revision: u64, at: Timestamp) -> Entity {
     }
 }
 
-/// Sums up the cells of all origins, sorted by counter and epoch.
+/// Adds up the usage that all processes have counted. Returns one cell for each counter and epoch (the number
+/// of a period), in that order.
 pub fn sums(by_origin: &[(Origin, Cell)]) -> Vec<Cell> {
     let mut sums = CellSums::default();
     for (_, cell) in by_origin {

@@ -10,15 +10,16 @@ use sha2::{Digest, Sha256};
 /// The node key that stands in for rows of earlier versions of Tyr, which did not store their node.
 pub(crate) const UNKNOWN_NODE: NodeKey = NodeKey(0);
 
-/// The origin number of the rows that sum up the cells of ended processes
-/// (`cluster_core::fold::TOTALS`). No process has it as its boot.
+/// The number in the column `boot` of the rows that sum up the usage of ended processes
+/// (`cluster_core::fold::TOTALS`). A real boot is a start time, so no process has this one.
 pub(super) const MERGED: i64 = 1;
 
-/// The bit that distinguishes hashed origin numbers from boots. Unix milliseconds do not reach it
-/// for a hundred million years.
+/// The bit that is set in every hashed origin number, to tell it from a plain boot. A boot is a start time in
+/// Unix milliseconds, which does not reach this bit for a hundred million years.
 const MARK: u64 = 1 << 62;
 
-/// Returns the number of an origin. It is the same on every node.
+/// Returns the number that identifies an origin (one run of a node) in the tables. It is a hash of the node
+/// and the boot, so every node computes the same number.
 pub(super) fn derive(origin: Origin) -> i64 {
     if origin.node == UNKNOWN_NODE {
         return i64::try_from(origin.boot).unwrap_or(i64::MAX);
@@ -34,7 +35,8 @@ pub(super) fn derive(origin: Origin) -> i64 {
     i64::try_from(first & (MARK - 1) | MARK).unwrap_or(i64::MAX)
 }
 
-/// Returns the origin of a number that the table `origin` does not have.
+/// Returns the origin for a number that is missing from the table `origin`. Earlier versions of Tyr wrote
+/// their plain boot as the number, so the node is unknown.
 pub(super) fn legacy_origin(number: i64) -> Origin {
     Origin {
         node: UNKNOWN_NODE,

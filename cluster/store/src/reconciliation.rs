@@ -58,7 +58,8 @@ pub enum CounterFilter {
     Team(String),
 }
 
-/// What is stored about counters, as of one moment.
+/// The stored totals of limits and the sums of their usage records, as of one moment. A reconciliation
+/// compares the two.
 #[derive(Clone, Debug)]
 pub struct StoredUsage {
     /// The stored usage of each selected counter, by the counter's name.
@@ -105,7 +106,8 @@ pub struct CounterPeriod {
     epochs: RangeInclusive<i64>,
 }
 
-/// One row of counter cells.
+/// A stored cell: what one process of `node` has counted on one limit in one period. `amount` is the sum of
+/// its usage records, and `live` is the total that the process has reported.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CellRow<'a> {
     pub(super) counter: &'a str,

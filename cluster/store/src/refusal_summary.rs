@@ -27,8 +27,8 @@ use super::{coverage, expiry};
 use crate::error::StoreError;
 
 pub(crate) const INTERVAL_MS: u64 = 5 * 60_000;
-/// How long the refusal counts of single seconds are kept. It covers the longest watch of an apply,
-/// and the period that it is compared with.
+/// How long the per-second refusal counts are kept. It covers the longest `tyr apply --watch`, and the period
+/// before the apply that the watch compares with.
 const SECONDS_KEPT_MS: u64 = 80 * 60_000;
 /// Keeps a statement within the number of parameters that both databases accept.
 const ROWS_PER_INSERT: usize = 1_000;
@@ -80,7 +80,7 @@ pub struct RefusalRow {
     pub count: RefusalCount,
 }
 
-/// The refusals of a report.
+/// The counts of refused requests for a usage report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RefusalSummary {
     /// The store has no counts from before this time.

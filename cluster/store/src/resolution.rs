@@ -22,11 +22,12 @@ pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// How long all sums except the daily ones are kept, in milliseconds.
 pub(crate) const INTERVALS_KEPT_MS: u64 = 35 * DAY_MS;
 
-/// An estimate of how many usage records one row of a rollup by key replaces. `effort` uses it to
-/// compare costs.
+/// An estimate of how many usage records are summed up in one row of `usage_rollup` that is grouped by key.
+/// `effort` uses it to compare the work of reading sums and records.
 const RECORDS_PER_ROW: u64 = 10;
 
-/// How finely a kind of sums is grouped. Each level also has the groups of the lower levels.
+/// By which attributes of requests a kind of precomputed usage sums is grouped. Each level also has the
+/// attributes of the lower levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Detail {
     Models = 0,
@@ -101,8 +102,8 @@ impl Resolution {
 }
 
 impl SummaryQuery {
-    /// Returns true if the daily sums lack a group of this query, so that it reaches back only as far
-    /// as the records.
+    /// Returns true if the query groups or filters by an attribute that the daily sums lack. The report then
+    /// reaches back only as far as the usage records.
     #[must_use]
     pub fn needs_records(&self) -> bool {
         !self.can_read(Resolution::DAYS)
@@ -133,7 +134,8 @@ impl SummaryQuery {
         period: &Range<Timestamp>,
         rollups_from: Timestamp,
     ) -> Vec<Segment> {
-        // Avoid the oldest day of the short sums: they expire by the store's clock, which may be ahead.
+        // Avoid the oldest day of the sums that expire early, which are all but the daily ones. They expire
+        // by the store's clock, which may be ahead.
         let kept_from = self.now.0.saturating_sub(INTERVALS_KEPT_MS - DAY_MS);
         let usable = Resolution::ALL.into_iter().filter(|it| self.can_read(*it));
         let usable = usable.map(|sums| match sums {

@@ -59,7 +59,8 @@ pub struct RequestFilter {
     pub older_than: Option<String>,
 }
 
-/// The party that gave a request the id which is searched for.
+/// Who assigned the request id that a search looks for. Tyr, the client and the provider each have their own
+/// id for a request.
 #[derive(Clone, Copy, PartialEq)]
 enum IdSource {
     Tyr,

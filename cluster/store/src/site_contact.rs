@@ -32,7 +32,8 @@ pub struct SiteStatus {
     pub version: String,
 }
 
-/// What the hub keeps of a report, apart from its usage records. Amounts are nano-dollars.
+/// What the hub keeps of a report that an edge site sends, apart from its usage records. Amounts are in
+/// nano-dollars.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub site: Arc<SiteScope>,
@@ -73,7 +74,7 @@ impl TokenId {
     }
 }
 
-/// The health of an installation of a site, as it has reported it to the hub.
+/// The health that an installation (one database of an edge site) has reported to the hub.
 #[derive(Clone, Debug, Default)]
 pub struct ReportedHealth {
     /// The revision of the bundle that the installation serves; 0 if it has none.
@@ -84,7 +85,8 @@ pub struct ReportedHealth {
     pub findings: Arc<Findings>,
 }
 
-/// The part of a report that can be long, and rarely changes. Field names are part of the stored format.
+/// The problems in a site's health report. They are kept apart from the rest, because they can be long and
+/// rarely change. Field names are part of the stored format.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Findings {
@@ -126,7 +128,7 @@ fn conditions(sent: &[wire::Condition]) -> Vec<SiteCondition> {
     kept.chain(rest).collect()
 }
 
-/// A bundle that an installation could not apply.
+/// A bundle (the configuration that the hub sends to a site) that the site could not apply, and the reason.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Rejection {
     pub revision: u64,
@@ -180,7 +182,8 @@ pub struct SiteChanges {
     pub cells: Vec<(Origin, WireCell)>,
 }
 
-/// What the store has of one installation. `site_overview::Installation` describes the fields.
+/// The stored state of one installation, which is one database of an edge site. `site_overview::Installation`
+/// describes the fields.
 #[derive(Clone, Debug)]
 pub struct InstallationRow {
     pub node: NodeKey,
@@ -189,7 +192,8 @@ pub struct InstallationRow {
     pub spend_per_hour: u64,
     pub token: Option<TokenId>,
     pub health: Option<ReportedHealth>,
-    /// The hash that the store gives to the findings in `health`.
+    /// The database's hash of `health.findings`. The next read passes it back, so that unchanged findings are
+    /// not sent again.
     pub(crate) findings_hash: Option<i64>,
 }
 

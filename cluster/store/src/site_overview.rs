@@ -46,13 +46,15 @@ pub struct Installation {
     pub id: u64,
     pub status: SiteStatus,
     pub is_expired: bool,
-    /// True if the allowance has stayed low for longer than a refill takes.
+    /// True if the allowance (what the installation may spend while offline) has stayed low for longer than a
+    /// refill takes.
     pub is_short_of_allowance: bool,
     /// The installation's spend per hour in nano-dollars, averaged over about a day.
     pub spend_per_hour: u64,
     pub token: TokenState,
     pub health: Option<ReportedHealth>,
-    /// The open leases of the installation. `None` until the hub has counted them.
+    /// The installation's open leases, which are the parts of budgets that it may spend. `None` until the hub
+    /// has counted them.
     pub leases: Option<LeaseSum>,
 }
 
@@ -86,7 +88,8 @@ pub enum TokenState {
     Ended,
 }
 
-/// The number of open leases, and how many of their nano-dollars are not known to be spent.
+/// The number of open leases (parts of budgets granted to a site), and how many of their nano-dollars are not
+/// known to be spent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaseSum {
     pub count: u64,
@@ -225,7 +228,8 @@ fn utc_minute(time: Timestamp) -> String {
 }
 
 impl SiteOverview {
-    /// The state of the installation with the latest contact.
+    /// Returns the site's state, which is that of its most recently seen installation. Without installations
+    /// it is `pending`, or `unknown` if the store cannot be read.
     #[must_use]
     pub fn state(&self) -> &'static str {
         match self.installations.first() {
@@ -293,8 +297,8 @@ impl SiteOverview {
             return problems;
         };
         let findings = &health.findings;
-        // A rejected bundle also causes the condition `entities`. That condition is left out,
-        // because the rejection says more.
+        // A site that has rejected its configuration bundle also reports a condition with the reason
+        // `entities`. That condition is left out, because the rejection says more.
         let conditions = findings.conditions.iter();
         let conditions = conditions.filter(|it| rejection.is_none() || it.reason != "entities");
         problems.extend(conditions.map(SiteProblem::Condition));

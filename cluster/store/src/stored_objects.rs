@@ -12,7 +12,8 @@ use crate::error::StoreError;
 use crate::record::{JOB_LEASE, StoredObject};
 use crate::{ObjectQuery, Store};
 
-/// Reads objects from the store. Calls block: not for threads that serve requests.
+/// Reads from the store which objects, such as responses or batches, providers keep for virtual keys. Calls
+/// block, so they must not run on threads that serve requests.
 #[derive(Clone, Debug)]
 pub struct StoredObjects {
     store: Arc<dyn Store>,
@@ -20,7 +21,8 @@ pub struct StoredObjects {
 }
 
 impl StoredObjects {
-    /// How often a node must claim its jobs again. It is shorter than the lease of a job.
+    /// How often a node must call `claim_jobs` to keep watching its jobs, such as batches at a provider. It
+    /// is shorter than the time after which another node may take a job over.
     pub const CLAIM_EVERY: Duration = crate::record::CLAIM_JOBS_EVERY;
 
     pub fn new(store: Arc<dyn Store>, node: NodeKey) -> Self {
@@ -39,13 +41,14 @@ impl StoredObjects {
         self.store.objects(ids, owner)
     }
 
-    /// Reads one page of the listed objects of a virtual key.
+    /// Reads one page of the objects that providers keep for a virtual key. Only objects that are stored with
+    /// a body are listed.
     pub fn list(&self, query: ObjectQuery<'_>) -> Result<Vec<StoredObject>, StoreError> {
         self.store.list_objects(query)
     }
 
-    /// Assigns the pending jobs that no live node watches to this node. Returns at most `limit`
-    /// jobs, beginning with the ones that it already watches.
+    /// Assigns to this node the pending jobs, such as batches at a provider, that no live node watches.
+    /// Returns at most `limit` jobs, beginning with the ones that it already watches.
     pub fn claim_jobs(&self, limit: u32) -> Result<Vec<StoredObject>, StoreError> {
         self.store.claim_jobs(self.node, JOB_LEASE, limit)
     }

@@ -46,7 +46,8 @@ impl UsageGroup {
 /// The periods, groups, filters and order of a usage report.
 #[derive(Clone, Debug)]
 pub struct SummaryQuery {
-    /// The current time, which decides whether the short sums of a period have expired.
+    /// The current time. It decides which precomputed sums can be read, because all but the daily ones expire
+    /// early.
     pub now: Timestamp,
     /// The periods of the report, in ascending order and without gaps.
     pub periods: Vec<Range<Timestamp>>,
@@ -71,7 +72,7 @@ pub enum SummaryOrder {
     },
 }
 
-/// The result of a usage report.
+/// The rows and the total that a [`SummaryQuery`] has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageSummary {
     /// The rows of the report, sorted by period and then by [`SummaryQuery::order`].
@@ -145,7 +146,8 @@ pub(super) const TABLE_SUMS: [Range<usize>; 3] = [0..10, 10..12, 12..13];
 /// groups, and the sums.
 pub(super) type SummaryColumns = (usize, Vec<String>, UsageTotals);
 
-/// Selects the time from which the rollups have exactly the records that exist.
+/// Selects the time from which the sums in `usage_rollup` match the usage records exactly. Before it, the
+/// sums were not kept yet or retention has removed records.
 pub(super) const SELECT_ROLLUPS_FROM: &str = "
     SELECT CASE WHEN records_from_ms > rollups_from_ms THEN records_from_ms ELSE rollups_from_ms END
     FROM usage_coverage";
@@ -418,7 +420,8 @@ impl Statement {
             .push_filters(query, dialect);
     }
 
-    /// Adds the condition that a row sorts after these values of the first period.
+    /// Appends the condition for paging: a row must be in a later period than the first, or its group must
+    /// sort after `values`.
     fn push_after(
         &mut self,
         groups: &[UsageGroup],

@@ -52,7 +52,7 @@ pub struct TrafficRow {
     pub requests: u64,
 }
 
-/// How a request has ended.
+/// Whether a request was served, failed or was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TrafficResult {
     Served,
@@ -63,7 +63,8 @@ pub enum TrafficResult {
     Refused(String),
 }
 
-/// Returns the cause of [`TrafficResult::Refused`] for a refusal by this limit.
+/// Returns the cause for [`TrafficResult::Refused`]. It gets the prefix `own_` if `limit`, the id of the
+/// refusing limit, belongs to the virtual key itself.
 pub(crate) fn cause_at(cause: &'static str, limit: Option<&str>) -> &'static str {
     // The prefix `virtual_key` also matches the limits that a key has per provider.
     if !limit.is_some_and(|limit| limit.starts_with("virtual_key")) {
@@ -116,7 +117,8 @@ fn admitted(
             &(period.start.0..period.end.0),
         );
     select
-        // Records with a suffix are abandoned attempts and later results.
+        // An id with a dot is not a request, but an abandoned attempt or the later result of a batch or
+        // background response.
         .push(" AND request_id NOT LIKE '%.%'")
         // Requests that a provider rejected count as failures here, because a change of the
         // configuration can cause them.
@@ -189,7 +191,8 @@ pub(crate) fn refusal_totals(
     Ok(totals.collect())
 }
 
-/// At a hub: stores distinct totals of one installation. A total that is sent twice counts once.
+/// Stores at the hub the per-second refusal counts that an edge site has sent. `totals` must not repeat a
+/// second, key and cause. A count that is sent again in a later call counts once.
 pub fn store_refusal_totals(
     store: &dyn SqlStore,
     installation: NodeKey,

@@ -82,7 +82,8 @@ impl UsageLog {
         Self { store, retention }
     }
 
-    /// Reads what these counters have used, by counter and epoch.
+    /// Reads the stored usage of the counters with these names, by counter and epoch (the number of a
+    /// period).
     pub fn counter_totals(
         &self,
         counters: &[String],
@@ -147,7 +148,8 @@ impl UsageLog {
         traffic::read(self.sql()?, period)
     }
 
-    /// A result of [`Self::budget_refusals`] with this length may be incomplete.
+    /// The maximum number of budgets that [`Self::budget_refusals`] returns. A result of this length may be
+    /// incomplete.
     pub const BUDGET_REFUSALS_MAX: usize = 1_000;
 
     /// Reads the latest refusal of each budget.

@@ -28,7 +28,8 @@ use crate::paging::{page_size, take_page};
 use crate::response::ApiError;
 use crate::usage_report::{ReportError, ReportQuery, time};
 
-/// Rows per read after the first read, which fetches one page.
+/// The number of audit rows that a search reads at once. Only its first read is as long as the requested
+/// page.
 const WINDOW_ROWS: usize = 500;
 /// A search that has run this long returns what it has found.
 const SEARCH_TIME: Duration = Duration::from_millis(400);
@@ -45,7 +46,7 @@ pub struct AuditUnavailable {
 pub trait AuditReader: Send + Sync {
     /// Returns at most `most` changes with a number above `after`, oldest first.
     fn after(&self, after: u64, most: usize) -> Result<Vec<AuditedChange>, AuditUnavailable>;
-    /// The number of the newest change; 0 without any.
+    /// Returns the row number of the newest change, or 0 if the log is empty.
     fn last(&self) -> Result<u64, AuditUnavailable>;
 }
 
@@ -240,7 +241,7 @@ fn search(
 /// Consecutive audit rows, and the cursor for the next read if more rows follow.
 type AuditWindow = (Vec<AuditedChange>, Option<u64>);
 
-/// The oldest changes after the number `after`.
+/// Reads up to `limit` audit rows whose numbers are above `after`, oldest first.
 fn oldest(
     reader: &dyn AuditReader,
     after: Option<u64>,
@@ -250,7 +251,7 @@ fn oldest(
     Ok(take_page(changes, limit, |change| change.seq))
 }
 
-/// The newest changes before the number `before`.
+/// Reads up to `limit` audit rows whose numbers are below `before`, newest first.
 fn newest(
     reader: &dyn AuditReader,
     before: Option<u64>,

@@ -48,15 +48,15 @@ pub(crate) type ClientIp = ConnectInfo<IpAddr>;
 pub(crate) struct AdminCaller {
     /// The name of the admin token, or `issuer/person`.
     pub(crate) name: Arc<str>,
-    /// The permissions that apply everywhere, limited by the token's ceiling.
+    /// The permissions that apply to all teams. A token's `ceiling` setting may narrow them below its role.
     pub(crate) rights: Permissions,
     /// Further permissions that apply only to some teams and customers.
     pub(crate) scoped: Vec<ScopedPermissions>,
     /// The names of the person's keys from `tyr login`. `None` if the caller uses an admin token.
     pub(crate) own_keys: Option<Vec<String>>,
     pub(crate) peer: IpAddr,
-    /// The accounts whose lock-out affects the caller: the person's, or the token's owner and other
-    /// holders.
+    /// The accounts whose lock-out also locks out the caller. For a person, these are their own. For an admin
+    /// token, they are its owner and everyone else who is recorded as knowing its value.
     pub(crate) accounts: Vec<String>,
     pub(crate) expires_at: Option<Timestamp>,
 }

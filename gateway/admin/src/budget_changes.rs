@@ -76,7 +76,8 @@ impl BudgetChanges {
         Self::between(before, after, &keys.collect(), state)
     }
 
-    /// Compares the budgets of all keys, which takes seconds if there are millions.
+    /// Compares the budgets of the running configuration with those of a proposed file. It visits all keys,
+    /// which takes seconds if there are millions.
     pub(crate) fn of_file(
         live: &LiveConfig,
         proposed: &Arc<LiveConfig>,
@@ -189,7 +190,7 @@ impl BudgetChanges {
         lines
     }
 
-    /// Returns a warning for each of the `spent` budgets.
+    /// Returns a warning for each budget that would refuse requests because of the change.
     pub(crate) fn warnings(&self, shows_spend: bool) -> Vec<String> {
         let warnings = self.spent().take(WARNINGS_MAX).filter_map(|change| {
             let budget = change.after.as_ref()?;

@@ -71,7 +71,8 @@ pub fn amount(amount: &Amount) -> String {
     }
 }
 
-/// Returns the used percentage of a limit, including stranded leases. A limit of zero is 100 % used.
+/// Returns the used percentage of a limit, including the amounts that failed nodes still hold. A limit of
+/// zero is 100 % used.
 pub fn percent_used(limit: &LimitStanding) -> u64 {
     let used = number(limit.used()).saturating_add(limit.stranded.as_ref().map_or(0, number));
     let percent = (u128::from(used) * 100).checked_div(number(limit.limit()).into());
@@ -95,7 +96,7 @@ pub fn held_by_sites(limit: &LimitStanding) -> String {
     }
 }
 
-/// The first digits of the id of an installation or a bundle.
+/// Shortens the hexadecimal id of an edge site's installation or configuration bundle to eight digits.
 pub fn short_id(id: &str) -> &str {
     id.get(..8).unwrap_or(id)
 }
@@ -157,7 +158,7 @@ fn projected_end(period: Period, used: u64, limit: u64, now: Timestamp) -> Optio
     (period != Period::Never && used < limit && spent_at < end).then_some(spent_at)
 }
 
-/// One step of a request's timeline.
+/// One phase of a request, with its start and length, for display in a timeline.
 #[derive(Debug)]
 pub struct Step {
     pub phase: Phase,

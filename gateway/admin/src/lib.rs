@@ -127,7 +127,7 @@ pub type Reload = Arc<dyn Fn() -> Result<ReloadResponse, Vec<ReloadProblem>> + S
 /// Returns the state of the store of usage records. Must not block.
 pub type StoreStatus = Arc<dyn Fn() -> UsageStatus + Send + Sync>;
 
-/// What the admin port reads and calls.
+/// The parts of the node that the handlers of the admin API read and call.
 #[derive(Clone)]
 pub struct AdminState {
     /// The configuration in use.
@@ -136,7 +136,7 @@ pub struct AdminState {
     pub metrics: Arc<Metrics>,
     /// The clock for limit windows and for the throttle of wrong tokens.
     pub clock: Arc<dyn Clock>,
-    /// Readiness of this node.
+    /// Whether this node is ready, draining or degraded, as `/readyz` reports it.
     pub readiness: Arc<Readiness>,
     /// The conditions that background tasks have found.
     pub conditions: Arc<conditions::ConditionBoard>,
@@ -171,7 +171,8 @@ pub struct AdminState {
     pub local_signer: SessionSigner,
     /// True if the admin port serves HTTPS.
     pub has_tls: bool,
-    /// The hub of the edge sites; `None` without a cluster.
+    /// The hub, to which edge sites report and from which they get their configuration. `None` without a
+    /// cluster.
     pub hub: Option<Arc<::cluster::hub::Hub>>,
 }
 
@@ -183,7 +184,7 @@ impl fmt::Debug for AdminState {
     }
 }
 
-/// [`AdminState`] and the state of the port itself.
+/// The state that every handler gets: [`AdminState`], plus the locks and throttles of the admin port.
 #[derive(Clone)]
 struct AdminContext {
     state: AdminState,
@@ -200,9 +201,9 @@ struct AdminContext {
     revocation_permits: Arc<tokio::sync::Semaphore>,
     /// Bounds writes that wait for the other nodes.
     propagation_permits: Arc<tokio::sync::Semaphore>,
-    /// One plan at a time.
+    /// Lets only one plan (a preview of a configuration change) run at a time.
     plan_permit: Arc<tokio::sync::Semaphore>,
-    /// One diagnosis at a time.
+    /// Lets only one test of the cluster's connections run at a time.
     diagnosis_permit: Arc<tokio::sync::Semaphore>,
     /// Bounds concurrent requests to OpenID issuers.
     sign_in_permits: Arc<tokio::sync::Semaphore>,
@@ -226,7 +227,7 @@ impl AdminContext {
     }
 }
 
-/// Health and metrics, which need no token.
+/// Returns the routes for health checks and metrics, which need no token.
 fn open_routes() -> Router<AdminContext> {
     Router::new()
         .route("/livez", get(health::livez))

@@ -54,7 +54,7 @@ pub(crate) fn entity_statuses(
     scope.map_or_else(Vec::new, |scope| scope_statuses(&scope, now).collect())
 }
 
-/// The amounts that failed nodes have leased, by limit id.
+/// The amounts of strict limits that failed nodes still hold as leases, by limit id.
 pub(crate) struct StrandedAmounts(BTreeMap<String, (Unit, u64)>);
 
 impl StrandedAmounts {
@@ -106,8 +106,8 @@ pub(crate) async fn add_leases(shared: &AdminContext, limits: &mut [LimitStandin
     }
 }
 
-/// Returns the counter id of a strict budget, including the generation that `id` omits. Returns `None` for
-/// other limits.
+/// Returns the counter id of a strict budget. Unlike `id`, it includes the generation, which changes with
+/// each reset. Returns `None` for other limits.
 fn strict_budget(snapshot: &Snapshot, id: &str, now: Timestamp) -> Option<CounterId> {
     let id: CounterId = id.parse().ok()?;
     let limit = current_limit(snapshot, &id, now)?;

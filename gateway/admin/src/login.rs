@@ -27,7 +27,7 @@ use crate::{AdminContext, sign_in};
 
 const PURPOSE: &str = "login";
 
-/// How long a code is valid.
+/// How long `tyr login` has to exchange its authorization code for a key.
 const CODE_LIFE: Duration = Duration::from_secs(60);
 
 /// How long after a sign-in a person can get keys. Later, the issuer must confirm their groups again.
@@ -67,7 +67,7 @@ impl Grant {
     }
 }
 
-/// `POST /session/login`: sends a code to the command.
+/// `POST /session/login`: sends the browser to the local port of `tyr login`, with an authorization code.
 pub(crate) async fn allow(
     State(shared): State<AdminContext>,
     headers: HeaderMap,

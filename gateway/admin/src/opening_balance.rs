@@ -123,8 +123,8 @@ pub(crate) async fn flush_records(shared: &AdminContext) -> Result<(), ApiError>
     flushed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
-/// Books the earlier spend of budgets that are new since `before`. Returns a warning if the count is late
-/// or incomplete.
+/// Charges the budgets that are new since `before` with what their owners have already spent. Returns a
+/// warning if the count is late or incomplete.
 pub(crate) async fn count_new_budgets(
     shared: &AdminContext,
     before: Arc<LiveConfig>,

@@ -75,7 +75,7 @@ impl ApiError {
         }
     }
 
-    /// A body with invalid fields.
+    /// Creates the error for a request body with invalid fields.
     pub(crate) fn invalid_body(problems: Vec<PointerProblem>) -> Self {
         let message = match problems.as_slice() {
             [only] if only.pointer.is_empty() => only.message.clone(),

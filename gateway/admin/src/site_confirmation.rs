@@ -12,7 +12,8 @@ use cluster_store::site_overview::SiteOverview;
 
 use crate::AdminContext;
 
-/// How often the sites are checked. A connected site reports its bundle within a few seconds.
+/// How many times the edge sites are checked for having applied a revocation, `ROUND_PAUSE` apart. A
+/// connected site reports the revision of its configuration within a few seconds.
 const ROUNDS: u32 = 25;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 

@@ -37,7 +37,7 @@ impl From<StoreError> for UsageUnavailable {
     }
 }
 
-/// One page of records.
+/// One page of usage records as JSON, with the cursor for the next page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UsagePage {
     /// The records, newest first. There may be fewer than `limit` even if `next` is set.
@@ -237,7 +237,8 @@ pub(crate) async fn show(
         .ok_or_else(|| ApiError::not_found("no usage record has this request id"))
 }
 
-/// Reads usage in a way that may take long.
+/// Runs a possibly slow query of usage on a thread that may block. It shares the permits of reports, so it
+/// cannot delay lookups.
 pub(crate) async fn read<T: Send + 'static>(
     shared: &AdminContext,
     query_store: impl FnOnce(&dyn UsageReader) -> Result<T, UsageUnavailable> + Send + 'static,

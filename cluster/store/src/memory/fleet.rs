@@ -28,7 +28,8 @@ pub(super) struct Term {
     until: Instant,
 }
 
-/// Returns true if the counter has a calendar window. Only the cells of such counters are sealed.
+/// Returns true if the counter has a calendar window. Only such windows are sealed, which means that their
+/// final total is kept after they end.
 fn is_calendar_counter(counter: &str) -> bool {
     let id = counter.parse::<CounterId>();
     id.is_ok_and(|id| id.window == WindowKind::Calendar)

@@ -70,7 +70,7 @@ struct Sealed {
     ended: Timestamp,
 }
 
-/// The stored usage of one origin on one counter in one epoch.
+/// The stored usage of one process (origin) on one limit's counter in one period (epoch).
 #[derive(Clone, Copy, Debug, Default)]
 struct StoredCell {
     /// The sum of the charges of the cell's usage records.

@@ -39,8 +39,9 @@ const KNOW_ORIGINS: &str = "
     WHERE node::uuid <> $4::text::uuid AND NOT is_folded(node::uuid, boot)
     ON CONFLICT DO NOTHING";
 
-// Adds charges to cells. Sums saturate, because an overflow would fail the batch on every retry.
-// Late records of a folded process go to the totals.
+// Adds the charges of usage records to cells. Sums saturate, because an overflow would fail the batch on
+// every retry. If the process is folded (it has ended, and its cells were merged into shared totals), its
+// late records go to those totals.
 const ADD_CHARGES: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, site_changed_at)
     SELECT counter, epoch, (SELECT CASE WHEN is_folded($7::text::uuid, $8) THEN 1 ELSE $1::bigint END),
@@ -56,8 +57,8 @@ const ADD_CHARGES: &str = "
         expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms),
         site_changed_at = excluded.site_changed_at";
 
-// Raises the reported totals of cells. Folded processes are skipped, because the totals already
-// include their cells.
+// Raises each cell to the usage that its process has reported. Folded processes are skipped: they have ended,
+// and the shared totals of ended processes already include their cells.
 const RAISE_CELLS: &str = "
     INSERT INTO counter_cells AS cell (counter, epoch, boot, expires_at_ms, amount, live)
     SELECT counter, epoch, number, expires_at_ms, 0, used
@@ -72,7 +73,8 @@ const RAISE_CELLS: &str = "
         expires_at_ms = greatest(cell.expires_at_ms, excluded.expires_at_ms)
     WHERE cell.live < excluded.live";
 
-// Every transaction that adds usage shares this lock, so that no process is folded meanwhile.
+// Every transaction that adds usage shares this lock, so that no process is folded (merged into the totals of
+// ended processes) meanwhile.
 pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
 // Begins a transaction that holds the shared usage lock. Statements are pipelined, so if `BEGIN` fails, the
@@ -92,8 +94,9 @@ const EXPIRE_CELLS: &str = "
         SELECT counter, epoch, boot FROM counter_cells WHERE expires_at_ms <= $1
         LIMIT $2 FOR UPDATE SKIP LOCKED)";
 
-// Removes ended cells that need no sealing. Only calendar windows are sealed, and the fifth part of a
-// counter's name is its window and generation.
+// Removes ended cells that need no sealing, which is the storing of a period's final total. Only calendar
+// windows are sealed. The fifth part of a counter's name is its kind of window, followed by any generation (a
+// number for resets) after `#`.
 const EXPIRE_REST: &str = "
     DELETE FROM counter_cells WHERE (counter, epoch, boot) IN (
         SELECT counter, epoch, boot FROM counter_cells
@@ -148,8 +151,9 @@ pub(super) async fn add_and_commit(
     Ok(())
 }
 
-/// Raises cells to the totals that their origins reported, if these are larger. The totals of folded
-/// processes come with their markers. Without totals, this takes one round trip.
+/// Raises cells to the usage that their processes reported, if that is larger. The shared totals of folded
+/// (ended and merged) processes count only if `cells` also has the marker cells that name those processes.
+/// Without such totals, this takes one round trip.
 pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> QueryResult<()> {
     let of_totals = Folded::of(cells);
     if let Some(ended) = &of_totals {
@@ -176,8 +180,8 @@ pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> 
         tokio::try_join!(biased; begin, finish)?;
     } else {
         begin.await?;
-        // Move the rows of folded processes first. A total beside the rows that it includes would
-        // count them twice.
+        // Move the rows of folded processes into their shared total first. The reported total already
+        // includes those rows, so they would count twice if they stayed.
         fold::move_rows(client, &totals).await?;
         finish.await?;
     }
@@ -202,7 +206,8 @@ impl Origins {
         }
     }
 
-    /// Stores the node and boot of each number. `know` is the prepared [`KNOW_ORIGINS`].
+    /// Stores in the table `origin` which node and boot each origin number stands for. `know` is the prepared
+    /// [`KNOW_ORIGINS`].
     async fn store(&self, client: &Client, know: &Statement) -> Result<u64, tokio_postgres::Error> {
         let unknown = UNKNOWN_NODE.to_string();
         client
@@ -288,7 +293,7 @@ pub(super) fn sum_charges<'a>(
     sums
 }
 
-/// The cells that origins reported, without duplicates, as one array per column.
+/// The usage totals that processes have reported, one for each cell, as one array per column.
 #[derive(Default)]
 struct ReportedCells<'a> {
     counters: Vec<Cow<'a, str>>,

@@ -67,7 +67,7 @@ pub(super) struct Direct {
     task: JoinHandle<()>,
 }
 
-/// Opens the connections of the pool.
+/// Adapts a [`Connector`] to `deadpool_postgres`, which calls it to open the connections of the pool.
 pub(super) struct Pooled(pub(super) Arc<Connector>);
 
 /// An error of the database, displayed in one line: its message and code, or its causes.

@@ -46,8 +46,9 @@ const SELECT_BEATS: &str = "
 const FORGET_BEATS: &str =
     "DELETE FROM node_heartbeat WHERE beat_at < now() - $1::bigint * interval '1 millisecond'";
 
-// The present holder keeps its term; a new holder gets a larger one. The clock is read when the row
-// is locked, not at the start of the transaction.
+// Acquires or renews the lease of a leader task. A renewal keeps the term (the lease's fencing number), and a
+// new holder gets a larger one. The clock is read when the row is locked, not at the start of the
+// transaction.
 const TAKE_TERM: &str = "
     INSERT INTO leader_term AS held (scope, task, term, node, boot, lease_until)
     VALUES ($1, $2, 1, $3::text::uuid, $4,

@@ -24,8 +24,9 @@ const SELECT_FOLDED: &str = "SELECT node::text, boot FROM folded_process";
 
 const INSERT_FOLDED: &str = "INSERT INTO folded_process SELECT node::uuid, boot FROM unnest($1::text[], $2::bigint[]) AS entry (node, boot)";
 
-// The SQL condition for a cell of a folded process. Its second part covers rows of version 0.1,
-// which have the boot itself instead of the number of an origin.
+// The SQL condition for a cell of a folded process, one that has ended and whose usage belongs in the shared
+// totals. Its second part covers rows of version 0.1, whose column `boot` has the boot itself instead of the
+// hashed number of an origin.
 macro_rules! is_folded_cell {
     () => {
         "(boot IN (SELECT number FROM origin WHERE is_folded(node, origin.boot))
@@ -39,9 +40,9 @@ const SELECT_COUNTERS: &str = concat!(
         WHERE boot >= 6 AND (last_epoch = period OR epochs <> '{}') AND is_folded(node, boot) LIMIT 20000)"
 );
 
-// Moves the leases of folded processes. The unused rest of their leases is summed up under the
-// reserved holder 5, and counts until an operator releases it. A lease of a sliding window expires
-// by itself, so it only loses its settled usage, which the totals already include.
+// Removes the leases that folded (ended) processes held on strict limits. Their unused amounts are summed up
+// under the reserved holder number 5, and count as used until an operator releases them. A lease of a sliding
+// window expires by itself, so it only loses its settled usage, which the totals already include.
 const MOVE_LEASES: &str = "
     WITH sliding AS (
         UPDATE limit_lease SET epochs = '{}', settled = '{}'
@@ -68,8 +69,8 @@ const MOVE_LEASES: &str = "
             9223372036854775807),
         version = known.version + 1, lapses_at = NULL";
 
-// Moves the cells of folded processes into the totals. `amount` remains the sum of the usage
-// records, because a reconciliation compares the two.
+// Moves the cells of folded (ended) processes into the shared totals. `amount` remains the sum of the usage
+// records, because a reconciliation compares it with the records.
 const MOVE_CELLS: &str = concat!(
     "WITH taken AS (DELETE FROM counter_cells WHERE counter = ANY($1) AND ", is_folded_cell!(), " RETURNING *)
     INSERT INTO counter_cells AS total (counter, epoch, boot, expires_at_ms, amount, live)
@@ -84,8 +85,9 @@ const MOVE_CELLS: &str = concat!(
 
 const FORGET_ORIGINS: &str = "DELETE FROM origin WHERE is_folded(node, boot)";
 
-// Selects the last boot that a node without a cluster may fold. The database's time caps it, so
-// that a wrong clock cannot fold processes that have yet to start.
+// Selects the latest boot (start time) of the processes whose usage a node without a cluster may merge into
+// the totals. The database's time caps it, so that a wrong clock cannot include processes that have yet to
+// start.
 const SELECT_STANDALONE_LIMIT: &str = "
     SELECT least($1::bigint - 1, (extract(epoch FROM now()) * 1000)::bigint)
     WHERE NOT EXISTS (SELECT FROM node_heartbeat WHERE beat_at > now() - interval '1 day')";
@@ -101,7 +103,8 @@ pub(super) async fn read(transaction: &Transaction<'_>) -> QueryResult<Folded> {
     Ok(Folded::from_entries(entries))
 }
 
-/// Adds `ended` to the stored set of folded processes, while no usage is being written.
+/// Adds `ended` to the stored set of folded processes, whose usage belongs in the shared totals from then on.
+/// It blocks all writers of usage while it changes the set.
 pub(super) async fn extend(client: &mut Client, ended: &Folded) -> QueryResult<()> {
     let transaction = client.transaction().await?;
     if !read(&transaction).await?.includes(ended) {
@@ -121,7 +124,8 @@ pub(super) async fn extend(client: &mut Client, ended: &Folded) -> QueryResult<(
     Ok(transaction.commit().await?)
 }
 
-/// Folds these processes, and moves the rows of some counters. Returns true if more may be left.
+/// Marks these ended processes as folded, and moves their cells and leases on some counters into the shared
+/// totals. Returns true if more may be left.
 pub(super) async fn step(client: &mut Client, ended: &Folded) -> QueryResult<bool> {
     extend(client, ended).await?;
     let transaction = client.transaction().await?;
@@ -155,8 +159,8 @@ pub(super) async fn move_rows(
     Ok(())
 }
 
-/// Like [`step`] for a node without a cluster, which folds every process that started before it. It does
-/// nothing while a cluster uses the store.
+/// Like [`step`], for a node without a cluster: it treats every process that started before `me` as ended. It
+/// does nothing while a cluster uses the store.
 pub(super) async fn step_alone(client: &mut Client, me: Origin) -> QueryResult<bool> {
     let Some(row) = client
         .query_opt(SELECT_STANDALONE_LIMIT, &[&signed(me.boot)])

@@ -44,7 +44,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Longest wait for the database at the start.
 const START_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });
 
-/// The pool of connections to one Postgres database, with the state of an outage.
+/// The pool of connections to one Postgres database. It also remembers whether the database is unreachable.
 pub(super) struct PostgresPool {
     connector: Arc<Connector>,
     pool: Pool,

@@ -13,7 +13,7 @@ use tokio_postgres::types::ToSql;
 use super::query::{Client, QueryResult, Transaction, begin_snapshot, node_of, signed, unsigned};
 use crate::{ALL_ORIGINS, CellLoadOptions, LoadedCells, RecordPosition, UNKNOWN_NODE, origin_id};
 
-/// Time limit for a complete load.
+/// The time limit for reading the stored usage of all limits.
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
 /// The number of cells that are fetched from the database at once.
@@ -42,7 +42,8 @@ const SELECT_SUMS: &str = "
 
 type ReadRow = fn(&Row) -> QueryResult<(Origin, Cell)>;
 
-/// Reads all cells that have not expired, and the position up to which they include records.
+/// Reads all cells (the stored usage of limits) that have not expired, and the position of the last usage
+/// record that they include.
 pub(super) async fn load(
     client: &mut Client,
     loading: CellLoadOptions,

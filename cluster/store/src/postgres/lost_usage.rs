@@ -23,8 +23,8 @@ const INSERT_GAP: &str = "
     ON CONFLICT DO NOTHING";
 
 impl PostgresStore {
-    /// Takes the ids and start times of records that the store has accepted. Returns the id of the
-    /// oldest one that it no longer has.
+    /// Checks for usage records that the store accepted earlier but no longer has, as after a restore.
+    /// `stored` has their ids and start times. Returns the id of the oldest missing record.
     pub fn first_lost_record(
         &self,
         stored: &[(String, Timestamp)],

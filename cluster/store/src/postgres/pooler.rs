@@ -13,8 +13,9 @@ use tokio_postgres::error::SqlState;
 use super::connect::{Connector, DatabaseError};
 use crate::error::StoreError;
 
-/// The time limit of the check, which then passes. A pooler in session mode with one server
-/// connection blocks the second client, whereas a pooler in transaction mode responds at once.
+/// The time limit of the check for a pooler in transaction mode. A timeout counts as a pass: a pooler in
+/// session mode with one server connection blocks the second client, whereas a pooler in transaction mode
+/// responds at once.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A statement that changes nothing, but makes a proxy such as RDS Proxy pin the client to one

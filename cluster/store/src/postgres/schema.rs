@@ -216,7 +216,8 @@ async fn step(client: &mut Client, schema: Option<&str>) -> Result<bool, StoreEr
     Ok(true)
 }
 
-/// Excludes other nodes until the transaction ends, and returns the schema version.
+/// Takes the migration lock, which makes other migrating nodes wait until the transaction ends. Returns the
+/// schema version.
 async fn lock(client: &Client, schema: Option<&str>) -> Result<i64, tokio_postgres::Error> {
     client.batch_execute(PATIENCE).await?;
     client.batch_execute(LOCK).await?;

@@ -17,8 +17,8 @@ pub(super) const DIALECT: SqlDialect = SqlDialect {
     for_each_row: ["LATERAL (SELECT * FROM ", " OFFSET 0) AS found"],
     person: "coalesce(substring(virtual_key FROM '^([^ ]*) [^ ]*-[0-9a-fA-F]{8}$'), '')",
     least: "least",
-    // The id is found with a regular expression. Parsing as JSON would fail a whole batch if one
-    // record had an escaped NUL.
+    // The client's request id is extracted from `details` with a regular expression. Parsing as JSON would
+    // fail a whole batch if one record had an escaped NUL.
     client_request_id: r#"substring(details FROM '"client_request_id":"([^"]*)"')"#,
     saved: r#"substring(details FROM '^{"saved_nano_usd":([0-9]{1,15})')::bigint"#,
     now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
@@ -53,7 +53,8 @@ impl SqlStore for PostgresStore {
 }
 
 impl PostgresStore {
-    /// The statement is not cached, because the best plan depends on its values.
+    /// Runs a statement and converts each row with `read`. The statement is not cached, because the best
+    /// query plan depends on its values.
     fn select<T: Send>(
         &self,
         statement: &Statement,

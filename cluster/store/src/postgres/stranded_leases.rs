@@ -15,8 +15,8 @@ use super::query::{Client, QueryError, QueryResult, clean, node_of, signed, unsi
 use super::sites::CONNECTED_SECONDS;
 use crate::StoreError;
 
-/// The maximum number of stranded leases in one read. A node that reaches this bound or
-/// `TOTALS_MAX` grants no lease without the store.
+/// The maximum number of stranded leases (parts of strict limits that failed nodes hold) in one read. A node
+/// that reaches this bound or `TOTALS_MAX` grants no lease without the store.
 const STRANDED_MAX: usize = 10_000;
 const TOTALS_MAX: usize = 1_000_000;
 
@@ -34,8 +34,8 @@ const SELECT_STRANDED: &str = "
         AND renewed_at <= now() - make_interval(secs => $1)
     ORDER BY expires_at_ms DESC, counter, holder LIMIT $3";
 
-// Selects the leases of sites that have been offline for too long, with only the earliest period of
-// each budget. The recursion visits each installation once, however many leases it has.
+// Selects the leases of sites that have been offline for too long, with only the earliest period of each
+// budget. The recursion visits each installation (one database of a site) once, however many leases it has.
 const SELECT_STRANDED_AT_SITES: &str = "
     WITH RECURSIVE installation (node) AS (
         (SELECT node FROM limit_lease WHERE boot = 2 ORDER BY node LIMIT 1)
@@ -54,9 +54,9 @@ const SELECT_STRANDED_AT_SITES: &str = "
     ) AS lease LEFT JOIN counter_cells AS cell ON (cell.counter, epoch, cell.boot) = (lease.counter, period, holder)
     ORDER BY unused DESC, name, lease.counter LIMIT $3";
 
-// Selects the lease totals of sites that changed since the caller's snapshot. The store's id is
-// computed as in `leases::LEASE`. If it has changed, all totals are read, because after a restore
-// from a dump, rows may have transaction ids that lie in the future.
+// Selects the totals that sites have leased of each budget, if they changed since the caller's Postgres
+// transaction snapshot. The store's id is computed as in `leases::LEASE`. If it has changed, all totals are
+// read, because after a restore from a dump, rows may have transaction ids that lie in the future.
 const SELECT_TOTALS: &str = "
     WITH store AS (
         SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint
@@ -76,9 +76,10 @@ const SELECT_TOTALS: &str = "
         ) AS budget)
     FROM store";
 
-// Releases the stranded leases of a node or site. Each row keeps its version, so that a late copy of the
-// claim cannot bring the lease back. A site does not renew its leases, so its last contact shows whether it
-// is alive. Its allowance is recalled, which makes the remaining installations claim their larger shares.
+// Releases the stranded leases of a node or site. Each row keeps its version, so that a delayed report of the
+// holder cannot bring the lease back. A site does not renew its leases, so its last contact shows whether it
+// is alive. Its allowance (what it may spend offline) is recalled, which makes its remaining installations
+// ask for their larger shares.
 const FORGET: &str = "
     WITH open AS (
         SELECT counter, period, holder, boot, leased, lapses_at IS NOT NULL AS is_allowance,
@@ -102,8 +103,9 @@ const FORGET: &str = "
 /// The total that sites have leased of a budget in one period, as (period, version, amount).
 type TotalRecord = (i64, u64, u64);
 
-/// Reads the stranded leases, and the totals of sites that changed since `since`. The statements
-/// are not cached, because their best plan changes once the first site makes the tables far larger.
+/// Reads the leases that failed nodes and sites still hold, and those totals of sites' leases that changed
+/// since `since`. The statements are not cached, because their best plan changes once the first site makes
+/// the tables far larger.
 pub(super) async fn read(
     client: &Client,
     since: Option<&LedgerCursor>,

@@ -133,8 +133,8 @@ pub struct ModelUsage {
     pub cost: NanoUsd,
 }
 
-/// The JSON in the column `details`. It repeats the usage only if that has buckets without a column
-/// of their own.
+/// The JSON in the column `details`. It repeats the usage only if that includes kinds of tokens or other
+/// units that have no column of their own.
 #[derive(Serialize, Deserialize)]
 struct Column {
     #[serde(flatten)]

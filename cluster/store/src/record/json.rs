@@ -65,7 +65,8 @@ pub fn append(record: &UsageRecord, to: &mut Vec<u8>) {
     to.push(b'}');
 }
 
-/// Returns the JSON prefix and the count of each usage bucket that is omitted when it is zero.
+/// Returns the rare kinds of usage, which the JSON omits when they are zero. Each comes as the text that
+/// precedes its value, and its count.
 fn rare_buckets(usage: &Usage) -> [(&'static [u8], u64); 14] {
     [
         (b",\"audio_input\":", usage.audio_input),

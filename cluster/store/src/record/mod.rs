@@ -31,7 +31,8 @@ pub use self::timeline::{Phase, TimelineStep};
 /// long. The queue limits the number of records, so each one must be small.
 const FIELD_BYTES: usize = 512;
 
-/// One settled request: its caller, target, usage and charges.
+/// The record of one finished request: who sent it, which provider and model it went to, what it used, and
+/// what it adds to limits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UsageRecord {
     /// UUID v7 as text: unique and ordered by time.
@@ -53,7 +54,7 @@ pub struct UsageRecord {
     pub credential: Option<String>,
     pub endpoint: String,
     pub stream: bool,
-    /// Tokens, in disjoint buckets.
+    /// The tokens and other billed units by kind, such as input or cache read. No token counts in two kinds.
     #[serde(with = "wire::Buckets")]
     pub usage: Usage,
     /// The cost of the request, in nano-dollars.
@@ -77,15 +78,15 @@ pub struct UsageRecord {
     /// Labels of the request, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
-    /// Further details that determined the cost; absent for most requests.
+    /// The fields that only some requests have, such as failed attempts or a service tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<UsageDetails>>,
     /// The new state of the objects that the request created, changed or deleted at the provider.
     /// The store keeps them in their own table, so records that are read have none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub objects: Vec<StoredObject>,
-    /// The amounts that this request adds to settled counters. Applied exactly once, with the
-    /// record itself.
+    /// The amounts that this request adds to the counters of limits and budgets. The store adds them exactly
+    /// once, in the same transaction as the record.
     #[serde(with = "wire::charges")]
     pub charges: Vec<Charge>,
 }

@@ -15,7 +15,8 @@ pub enum Phase {
     Guardrails,
     /// The request waits for a limit, for the capacity of a provider, or for an identical request.
     Queue,
-    /// The request waits for the cluster to grant a lease or confirm a claim.
+    /// The request waits for the cluster to grant this node more of a limit, as a lease of a strict limit or
+    /// as a confirmed claim on an eventual one.
     Cluster,
     /// The request waits before a retry.
     Backoff,

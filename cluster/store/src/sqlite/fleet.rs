@@ -22,7 +22,8 @@ macro_rules! now {
 }
 pub(super) use now;
 
-// The present holder keeps its term; a new holder gets a larger one.
+// Acquires or renews the lease of a leader task. A renewal keeps the term (the lease's fencing number), and a
+// new holder gets a larger one.
 const TAKE_TERM: &str = concat!(
     "INSERT INTO leader_term (scope, task, term, node, boot, lease_until_ms)
     VALUES (?1, ?2, 1, ?3, ?4, ",

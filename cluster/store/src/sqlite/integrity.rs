@@ -47,7 +47,7 @@ fn check(connection: &Connection, pragma: &str) -> Result<(), StoreError> {
     Err(damage::report(finding.lines().last().unwrap_or_default()))
 }
 
-/// Schedules the checks of one file.
+/// Checks one SQLite file for corruption from time to time, on a background thread.
 #[derive(Debug)]
 pub(super) struct IntegrityMonitor {
     path: PathBuf,

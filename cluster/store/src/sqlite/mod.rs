@@ -65,11 +65,10 @@ use crate::record::{
 use crate::yielding::yielding;
 use crate::{damage, signed, unsigned};
 
-/// Migrations in order, never edited after a release. `user_version` counts those that were
-/// applied.
+/// Migrations in order, never edited after a release. `user_version` counts those that were applied.
 ///
-/// During a takeover the old process continues with its own statements. If a migration makes them
-/// fail, its records stay in its usage files until the new process stores them.
+/// While a new process takes over from an old one, the old process continues with its own statements. If a
+/// migration makes them fail, its records stay in its usage files until the new process stores them.
 const MIGRATIONS: [&str; 17] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),

@@ -24,13 +24,13 @@ use crate::error::{BackupError, StoreError};
 const SELECT_LAST_CHANGE: &str = "SELECT coalesce(max(at_ms), 0) FROM audit_log";
 const SELECT_ERASURES: &str = "SELECT name FROM audit_log WHERE action = 'erase' AND at_ms > ?1";
 
-/// What a restore has done.
+/// What the restore of a backup has kept from the replaced database, and what it has undone.
 #[derive(Debug, Default)]
 pub struct RestoreSummary {
     /// The new name of the replaced database, if there was one.
     pub replaced: Option<PathBuf>,
-    /// How many changes of entities from after the backup were kept. `None` if neither the replaced
-    /// database nor the last-good file could be read.
+    /// How many changes of entities from after the backup were kept. `None` if neither the replaced database
+    /// nor the last-good file (the node's own copy of the entities) could be read.
     pub kept_changes: Option<usize>,
     /// How many usage records from after the backup were copied from the replaced database.
     pub kept_records: u64,

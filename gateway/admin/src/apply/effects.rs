@@ -16,7 +16,8 @@ use crate::response::ApiError;
 use crate::{AdminContext, opening_balance, run_blocking, usage};
 
 const RECENT_MS: u64 = 24 * 3_600_000;
-/// A plan must not wait long for the store, because the apply may be what repairs the store.
+/// How long a plan waits for the store to report recent traffic. It is short, because the apply may be what
+/// repairs the store.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(5);
 const WARNINGS_MAX: usize = 100;
 

@@ -9,7 +9,7 @@ use crate::AdminContext;
 /// Parsed JSON takes up to this many times the memory of its text.
 const PARSED_FACTOR: usize = 16;
 
-/// The memory of one entity in an export.
+/// The memory in bytes that is reserved for each entity in an export.
 pub(super) const EXPORTED_BYTES: usize = 4 << 10;
 
 /// Reserves the memory for parsing a body.

@@ -17,11 +17,12 @@ pub enum ChangedPart {
     All,
 }
 
-/// The `models` of each budget, by its id without a generation.
+/// The `models` to which each budget applies. The map's key is the budget's counter id without its
+/// generation, the part that changes with each reset.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct BudgetList(BTreeMap<CounterId, Vec<String>>);
 
-/// Added or edited budgets, each with the removed one whose count it takes over.
+/// The added or edited budgets. The value is the removed budget whose spend the new one takes over, if any.
 pub(super) type NewBudgets = BTreeMap<CounterId, Option<CounterId>>;
 
 impl BudgetList {

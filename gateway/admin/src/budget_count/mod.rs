@@ -30,7 +30,8 @@ pub use self::list::ChangedPart;
 use self::list::{BudgetList, NewBudgets};
 pub(crate) use self::spend::{SERVED_MODEL, Shortfalls, covers_record, spend_query};
 
-/// The seconds after a change at which its budgets are compared with the records.
+/// When the counters of new budgets are compared with the usage records, in seconds after the configuration
+/// change. Each comparison is called a round.
 const ROUNDS: [u64; 6] = [0, 2, 10, 60, 180, 600];
 
 /// How long a write, a plan or a start waits for the store.
@@ -65,7 +66,8 @@ pub struct BudgetCounter {
     log: UsageLog,
     lock: TaskLock,
     path: PathBuf,
-    /// The changes that still have rounds to run. The lock is held during a comparison.
+    /// The configuration changes whose new budgets are still due for a comparison with the usage records. The
+    /// lock is held during a comparison.
     changes: Mutex<Vec<Change>>,
     /// The revision of the configuration whose budgets were last saved to `FILE`.
     saved: Mutex<Option<u64>>,
@@ -80,8 +82,9 @@ struct Change {
 }
 
 impl BudgetCounter {
-    /// Books the earlier spend of budgets that were added to the files while the node was stopped. Blocks
-    /// for a few seconds at most. `is_new_node` is true if no node has run in the data directory before.
+    /// Creates the counter, and charges budgets that were added to the files while the node was stopped with
+    /// what their owners have already spent. Blocks for a few seconds at most. `is_new_node` is true if no
+    /// node has run in the data directory before.
     pub fn start(
         services: Arc<Services>,
         node: &cluster::Node,
@@ -179,8 +182,8 @@ impl BudgetCounter {
         })
     }
 
-    /// Repeats the comparisons as `ROUNDS` says, and saves the list of budgets. Must not run on a thread
-    /// that serves requests.
+    /// Compares the counters of new budgets with the usage records at the times in `ROUNDS`, and saves the
+    /// list of budgets. Must not run on a thread that serves requests.
     pub async fn run(self: Arc<Self>) {
         let (mut saved_at, mut has_failed) = (Instant::now(), false);
         loop {
@@ -272,7 +275,8 @@ impl BudgetCounter {
             .map_err(|_| CountError::Slow)?
     }
 
-    /// Runs the first comparison for new budgets. Returns true if the store lacks records of their period.
+    /// Compares the counters of new budgets with the usage records for the first time, and adds what they
+    /// lack. Returns true if the store lacks records of their period.
     fn count(&self, budgets: NewBudgets) -> Result<bool, CountError> {
         let made_at = Instant::now();
         self.changes

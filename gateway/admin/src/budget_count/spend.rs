@@ -16,13 +16,14 @@ use policy::{CounterId, ModelSelector, Period, ScopeKind, Snapshot, Timestamp, U
 use super::list::{ANY_USER, NewBudgets};
 use crate::usage_report::MOST_ROWS;
 
-/// The additional query groups for a budget that applies only to some `models`.
+/// What a spend query must also group by, if the budget applies only to some `models`.
 pub(crate) const SERVED_MODEL: [UsageGroup; 2] = [UsageGroup::Provider, UsageGroup::Model];
 
-/// The spend that new budgets have not counted yet.
+/// The spend that is in the usage records, but not yet in the counters of new budgets.
 #[derive(Debug, Default)]
 pub(crate) struct Shortfalls {
-    /// The key is the id of the budget's counter, including its generation.
+    /// The shortfall of each budget, by its counter id. The id includes the generation, which changes with
+    /// each reset.
     pub(crate) budgets: BTreeMap<CounterId, Shortfall>,
     /// True if retention or a restore has removed records of a period.
     pub(crate) has_gaps: bool,
@@ -35,7 +36,7 @@ pub(crate) struct Shortfall {
     pub(crate) missing: u64,
 }
 
-/// What the budgets that share a query have in common.
+/// The parameters of one query for spend. Budgets with equal parameters share a query.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct QueryKind {
     scope: ScopeKind,
@@ -48,7 +49,7 @@ struct SpendSearch<'a> {
     live: &'a LiveConfig,
     new: &'a NewBudgets,
     now: Timestamp,
-    /// For each owner whose budgets were reset: the latest generation among its removed budgets.
+    /// For each owner whose budgets were reset: the latest reset among its removed budgets, in Unix seconds.
     earlier_resets: HashMap<(ScopeKind, Arc<str>), u32>,
 }
 

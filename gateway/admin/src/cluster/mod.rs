@@ -49,7 +49,7 @@ const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Lines of a diagnosis that are buffered for a slow reader.
 const BUFFERED_LINES: usize = 64;
 
-/// The cluster, as the admin port uses it.
+/// The operations on the cluster that the admin API needs.
 pub trait ClusterBackend: Send + Sync {
     /// The cluster as this node sees it.
     fn view(&self) -> Arc<ClusterView>;
@@ -60,7 +60,7 @@ pub trait ClusterBackend: Send + Sync {
     fn wait_revoked(&self, hash: &str, at_most: Duration) -> AppliedOn;
     /// Tests the connections to every member.
     fn diagnose(&self) -> Receiver<Diagnosis>;
-    /// Returns the stranded leases of a node to their limits. Blocks.
+    /// Releases the parts of strict limits that a failed node still holds (its stranded leases). Blocks.
     ///
     /// # Errors
     /// The store is unavailable.

@@ -15,10 +15,10 @@ use policy::{CounterId, Limit, ScopeKind, Snapshot, Standing, Timestamp, Unit};
 
 use super::Condition;
 
-/// The reason for a budget that has reached one of the reported percentages.
+/// The `Condition::reason` of a budget that has reached one of the percentages in `THRESHOLDS`.
 pub const THRESHOLD: &str = "budget_threshold";
 
-/// The reason for a budget that refuses requests.
+/// The `Condition::reason` of a budget that refuses requests.
 pub const REFUSING: &str = "budget_refusing";
 
 /// How long a refused request keeps its budget reported as refusing.
@@ -27,8 +27,9 @@ pub const REFUSAL_WINDOW: Duration = Duration::from_secs(3_600);
 /// The used percentages that are reported.
 const THRESHOLDS: [u64; 5] = [100, 99, 95, 80, 50];
 
-/// Returns the `candidates` that are spent, and the budgets that would refuse one of `refusals` again. Each
-/// refusal is the id of a limit and the amount that the request needed.
+/// Returns the budgets that refuse requests now: the `candidates` that are used up, and those that still have
+/// too little left for one of `refusals`. Each refusal is the id of a limit and the amount that the request
+/// needed.
 pub fn find_refusing<'a>(
     policy: &Snapshot,
     candidates: impl Iterator<Item = &'a Limit>,

@@ -194,7 +194,8 @@ pub fn by_cause<'a>(
 pub struct ConditionBoard {
     /// Lasting failures that any node of the cluster observes.
     pub incidents: ArcSwap<Vec<Condition>>,
-    /// The incidents that a webhook has received as firing, but not yet as resolved.
+    /// The lasting failures for which a webhook has received an alert, but not yet the message that they are
+    /// resolved.
     pub announced: ArcSwap<Vec<Condition>>,
     /// Conditions of budgets, keys, certificates and sites; `None` before the first scan.
     pub scanned: ArcSwapOption<Vec<Condition>>,

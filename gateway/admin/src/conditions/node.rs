@@ -12,10 +12,10 @@ use crate::cluster::{ClusterResponse, DegradedResponse, cluster_response};
 use crate::display::capitalized;
 use crate::{AdminContext, AdminState, Degraded};
 
-/// The reason for a node that stopped responding without announcing a shutdown.
+/// The `Condition::reason` of a node that stopped responding without announcing a shutdown.
 pub const NODE_DOWN: &str = "node_down";
 
-/// The reason for leases that a failed node still holds.
+/// The `Condition::reason` for parts of strict limits (leases) that a failed node still holds.
 pub const LEASES_STRANDED: &str = "leases_stranded";
 
 /// A webhook's failure is forgotten after this time unless it repeats. The alert may be over, or another
@@ -26,8 +26,8 @@ const WEBHOOK_FAILURE_KEPT: std::time::Duration = std::time::Duration::from_secs
 /// rarely.
 const USER_OVERFLOW_KEPT: std::time::Duration = std::time::Duration::from_secs(300);
 
-/// The `degraded` values that are sent to webhooks. Most other values only accompany `node_down` or a
-/// rollout.
+/// The causes of a degraded node that are sent to webhooks, each with its kind of alert. Most other causes
+/// only accompany `node_down` or a rollout.
 const ALERTED: [(Degraded, AlertKind); 7] = [
     (Degraded::Store, AlertKind::Store),
     (Degraded::StoreDamaged, AlertKind::Store),

@@ -19,7 +19,8 @@ use crate::client::url;
 use crate::display;
 use crate::watchlist::Watchlist;
 
-/// The largest page size that the admin API allows.
+/// The number of limits on the watchlist page, which shows the fullest ones. It is the largest page size that
+/// the admin API allows.
 const WATCHLIST_MAX: usize = 1_000;
 
 pub(super) fn page_url(id: &str) -> String {
@@ -243,7 +244,7 @@ pub(super) async fn change(
     }
 }
 
-/// Returns the body of the override for a raise, or a message if the input is invalid.
+/// Returns the request body that raises a limit with an override, or a message if the input is invalid.
 fn raise(api: &Api, limit: &LimitStanding, amount: &str, until: &str) -> Result<Value, String> {
     let number = match &*limit.unit {
         "usd" => NanoUsd::from_decimal(amount).ok().map(|it| it.0),

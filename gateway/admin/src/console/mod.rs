@@ -3,7 +3,7 @@
 //! Pages are made on the server from responses of the admin API. A small script refreshes the parts
 //! that change. There are no files of other sites.
 
-/// The cells of a table's row.
+/// Renders each argument as HTML, and returns the results as the cells of one table row.
 macro_rules! row {
     ($($cell:expr),* $(,)?) => { vec![$(maud::html! { ($cell) }),*] };
 }

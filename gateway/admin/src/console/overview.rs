@@ -54,7 +54,8 @@ pub(super) async fn show(api: Api) -> Result<Response, ApiRefusal> {
         .into_response())
 }
 
-/// Renders the traffic of the range, and adds what is wrong with it to `alarms`.
+/// Renders the traffic statistics of the time range, and adds a message to `alarms` for each problem that
+/// they show.
 async fn figures(
     api: &Api,
     status: &Status,

@@ -113,7 +113,7 @@ pub(super) fn title(path: &str) -> String {
 #[derive(Clone, Copy)]
 pub(crate) struct IsPage;
 
-/// A page with its frame.
+/// A page of the console: its content, and the title, buttons and sidebar around it.
 pub(super) struct Page {
     title: String,
     content: Markup,

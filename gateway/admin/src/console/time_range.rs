@@ -31,7 +31,7 @@ enum Preset {
         count: u64,
         minutes: u64,
     },
-    /// The last so many days, including today.
+    /// This number of days, ending with today.
     Days(i64),
     Current(CalendarUnit),
     Previous(CalendarUnit),
@@ -89,7 +89,7 @@ pub(super) struct TimeRange {
     pub(super) from: String,
     pub(super) to: String,
     zone: TimeZone,
-    /// The length of a bar, as the parameter `every` of a report.
+    /// The time that one bar of a chart covers, written as the parameter `every` of a report.
     pub(super) every: &'static str,
     preset: Option<&'static str>,
     /// Why the parameters are not a valid range. The other fields then describe the default range.

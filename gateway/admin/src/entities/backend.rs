@@ -62,7 +62,7 @@ pub trait EntityBackend: Send + Sync {
         grace: Duration,
         actor: &Actor,
     ) -> Result<WriteOutcome, EntityWriteError>;
-    /// Gives a site a new token, or ends its former ones.
+    /// Gives an edge site a new token, or invalidates its former tokens, as `step` says.
     fn rotate_site(
         &self,
         name: &str,
@@ -73,12 +73,12 @@ pub trait EntityBackend: Send + Sync {
     /// key's values, or none if the key does not exist. Must not block, even while other calls wait for the
     /// store.
     fn refuse(&self, name: &str, actor: &Actor) -> Vec<String>;
-    /// Saves the result of `refuse` on this node's disk, and in the store as soon as possible. Waits
-    /// neither for the store nor for another change.
+    /// Saves the key hashes that `refuse` returned on this node's disk, and in the store as soon as possible.
+    /// Waits neither for the store nor for another change.
     fn keep_refused(&self, hashes: &[String], name: &str, actor: &Actor);
     /// Revokes a virtual key permanently, even a key of the configuration file.
     fn revoke(&self, name: &str, actor: &Actor) -> Result<Revoked, EntityWriteError>;
-    /// Ends one session. Returns the revision of the change.
+    /// Ends the sign-in session of `account` that started at `began`. Returns the revision of the change.
     fn end_session(
         &self,
         account: &str,
@@ -87,11 +87,13 @@ pub trait EntityBackend: Send + Sync {
     ) -> Result<u64, EntityWriteError>;
     /// Ends one session without the store. Returns the revoked hash.
     fn revoke_session(&self, account: &str, began: Timestamp, actor: &Actor) -> String;
-    /// Revokes the credentials of an account without the store.
+    /// Revokes the admin tokens and virtual keys of an account without waiting for the store, and returns
+    /// them.
     fn revoke_holdings(&self, account: &str, actor: &Actor) -> Holdings;
     /// Locks an account out. Returns the revision of the change.
     fn lock_out(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;
-    /// Ends the remaining credentials of a locked account. Returns all credentials that the account held.
+    /// Revokes the remaining admin tokens and virtual keys of a locked account. Returns all that the account
+    /// held.
     fn finish_lockout(&self, account: &str, actor: &Actor) -> Result<Holdings, EntityWriteError>;
     /// Lets an account sign in again. Returns the revision of the change.
     fn lift_lockout(&self, account: &str, actor: &Actor) -> Result<u64, EntityWriteError>;

@@ -31,7 +31,8 @@ const MAX_SORTED_KEYS: usize = 100_000;
 /// A key's spend covers this many UTC days including today, like a report without a range.
 const SPEND_DAYS: u64 = 30;
 const DAY_MS: u64 = 86_400_000;
-/// The list must open even if the store hangs, because operators use it to find a key to revoke.
+/// How long the list of keys waits for their usage. The list must open even if the store hangs, because
+/// operators use it to find a key to revoke.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Deserialize)]

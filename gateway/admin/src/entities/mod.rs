@@ -84,7 +84,7 @@ pub(crate) async fn list(
     Ok(Json(json!({"data": data, "next": next})))
 }
 
-/// Returns a page, and the `after` of the next one.
+/// Returns one page of entities in the order of their names, and the cursor (`after`) for the next page.
 async fn page_by_name(
     shared: &AdminContext,
     kind: EntityKind,
@@ -289,8 +289,8 @@ fn current(
         .filter(|it| scope.sees(&shared.state.live.load(), it))
 }
 
-/// Books the earlier spend of the budgets that a write has added. Returns warnings about that count, and
-/// about sites that cannot follow the write.
+/// Charges the budgets that a write has added with what their owners have already spent. Returns warnings
+/// about that count, and about the write's effect on edge sites.
 async fn effect_warnings(
     shared: &AdminContext,
     caller: &AdminCaller,
@@ -439,7 +439,8 @@ fn is_unpriced(policy: &Snapshot, shown: &EntityView) -> bool {
 }
 
 impl AdminContext {
-    /// Runs a call that blocks at most on the disk. It does not wait for other changes.
+    /// Runs a call of the entity backend that needs no database, on a thread that may block. Unlike `change`,
+    /// it does not wait for other changes.
     pub(crate) async fn without_store<T: Send + 'static>(
         &self,
         call: impl FnOnce(&dyn EntityBackend) -> T + Send + 'static,

@@ -23,10 +23,11 @@ pub(super) const LACKS_REFUSALS: &str =
 
 const REFUSAL_PAGES_MAX: usize = 20;
 const REFUSALS_PER_PAGE: u32 = 1_000;
-/// A replay of the current file may differ from the records by one part in this many.
+/// A replay of past requests with the current configuration may differ from their usage records by one part
+/// in this many, which is 5 %. A larger difference is reported.
 const TOLERANCE_PARTS: u64 = 20;
 
-/// The reason why each field, limit or model is not predicted.
+/// The fields, limits and models whose effect a replay of past requests cannot predict, each with the reason.
 #[derive(Default)]
 pub(super) struct Gaps(pub(super) BTreeMap<String, String>);
 

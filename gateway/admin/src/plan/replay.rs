@@ -67,7 +67,8 @@ pub struct Replay {
     pub not_predicted: BTreeMap<String, String>,
 }
 
-/// The memory of one counter in a sandbox, which has no cells.
+/// The memory of one limit's counter in a replay's simulation. Unlike a live counter, it keeps no counts per
+/// node.
 const SANDBOX_COUNTER_BYTES: usize = 640;
 
 /// A replay in progress.
@@ -244,8 +245,8 @@ impl Comparison {
         }
     }
 
-    /// Reports a gap if a key's guardrails or cache differ. A key also inherits these from its team,
-    /// customer and access profile.
+    /// Reports the effect as not predicted if a key's guardrails or cache settings differ between the two
+    /// configurations. A key also inherits these from its team, customer and access profile.
     fn check_content_settings(&mut self, record: &UsageRecord) {
         let [before, after] = self.sides.each_mut().map(|side| {
             let key = side.sandbox.authenticate(&record.key, record.started_at);
@@ -260,8 +261,8 @@ impl Comparison {
         }
     }
 
-    /// Reports a gap if a request moves to or from a model with `parameters`, which can change the length
-    /// and service tier of responses.
+    /// Reports the effect as not predicted if a request moves to or from a model with `parameters`, which can
+    /// change the length and service tier of responses.
     fn check_parameters(&mut self, outcomes: [&SimulatedOutcome; 2]) {
         for (side, outcome) in self.sides.iter().zip(outcomes) {
             let policy = side.sandbox.policy();

@@ -12,7 +12,7 @@ use crate::limit_status::find;
 /// Maximum number of limits that are compared. The store returns no more counters either.
 const MOST_LIMITS: usize = 50_000;
 
-/// The count of one limit.
+/// A limit's amount and usage as this node counts them in memory.
 #[derive(Clone, Debug)]
 pub(super) struct LiveUsage {
     pub(super) id: CounterId,
@@ -79,7 +79,7 @@ pub(super) fn usage(
     usage
 }
 
-/// Returns true if what the filter names is part of the configuration.
+/// Returns true if the configuration has the key, team or limit that the filter names.
 pub(super) fn exists(snapshot: &Snapshot, filter: &CounterFilter, now: Timestamp) -> bool {
     match filter {
         CounterFilter::All => true,

@@ -134,7 +134,7 @@ async fn live_usage(
     run_blocking(move || live::usage(&live.policy, &filter, &stored, now)).await
 }
 
-/// The names and states of nodes.
+/// What this node knows about the cluster's nodes, for naming the cause of a difference in usage.
 struct Nodes {
     own: String,
     view: Option<Arc<ClusterView>>,
@@ -142,7 +142,7 @@ struct Nodes {
     is_store_behind: bool,
 }
 
-/// The stored and live usage of one audit attempt.
+/// The usage of limits in the store and in this node's memory, as read for one attempt to reconcile them.
 struct Comparison<'a> {
     stored: StoredUsage,
     live: HashMap<Arc<str>, LiveUsage>,
@@ -151,7 +151,7 @@ struct Comparison<'a> {
     at: Timestamp,
     now: Timestamp,
     nodes: Nodes,
-    /// Retention of usage records.
+    /// How long usage records are kept; `None` if they are kept forever.
     kept_for: Option<Duration>,
 }
 

@@ -19,7 +19,7 @@ use crate::{AdminContext, usage};
 /// A report with `utc_fallback` uses UTC periods if its range has more requests than this.
 const LOCAL_RECORDS_MAX: u64 = 200_000;
 
-/// Reads a report with its coverage.
+/// Reads a usage report, and notes in its `coverage` which usage it may lack.
 pub(crate) async fn read(
     shared: &AdminContext,
     query: &SummaryQuery,
@@ -56,7 +56,7 @@ async fn stored_coverage(
     ))
 }
 
-/// Adds gaps for usage that cannot reach the store at present.
+/// Notes in `coverage` that the report may lack usage which cannot reach the store at present.
 fn add_pending_usage(shared: &AdminContext, query: &SummaryQuery, coverage: &mut ReportCoverage) {
     let status = (shared.state.store_status)();
     if !status.store_ok && status.waiting_bytes > 0 {

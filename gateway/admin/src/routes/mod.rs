@@ -563,7 +563,7 @@ fn trial_routes() -> impl IntoIterator<Item = ApiRoute> {
     ]
 }
 
-/// The router of the whole table.
+/// Builds the router for all routes of `table`, each behind its permission check.
 pub(crate) fn router(shared: &AdminContext) -> Router<AdminContext> {
     table().into_iter().fold(Router::new(), |router, route| {
         let check = middleware::from_fn_with_state((shared.clone(), route.requirement), authorise);

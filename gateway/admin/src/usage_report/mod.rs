@@ -175,7 +175,7 @@ impl From<UsageTotals> for ReportTotals {
 }
 
 impl Report {
-    /// Makes a report of what the store found.
+    /// Converts the store's sums to a report whose times have the offset of `zone`.
     pub(crate) fn new(
         query: &SummaryQuery,
         zone: TimeZone,

@@ -25,7 +25,7 @@ pub(crate) const MOST_ROWS: u32 = 10_000;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ReportQuery {
-    /// Groups, separated by commas.
+    /// The attributes to group by, separated by commas, such as `team,model`.
     pub group_by: Option<String>,
     /// The length of each period. Without it, the whole range is one period.
     pub every: Option<String>,
@@ -56,7 +56,7 @@ pub(crate) struct ReportQuery {
     pub site: Option<String>,
 }
 
-/// Why a query is refused.
+/// Why the query string of a usage report is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReportError {
     #[error(

@@ -41,7 +41,8 @@ const BUDGET_CAUSES: &[&str] = &["budget", "larger_than_limit"];
 /// The refusals that a replay has predicted, by owner and cause.
 pub(crate) type PredictedRefusals = BTreeMap<String, BTreeMap<String, u64>>;
 
-/// The watch of one apply. Field names are part of the stored format.
+/// The observation of traffic after one apply, which undoes the apply if it does harm. Field names are part
+/// of the stored format.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Watch {
     pub state: WatchState,
@@ -49,7 +50,7 @@ pub struct Watch {
     pub finding: String,
     from_ms: u64,
     until_ms: u64,
-    /// What the apply can have caused. Dropped when the watch ends.
+    /// Whose requests the apply can make fail, and in which ways. Dropped when the watch ends.
     #[serde(default)]
     reach: ChangeReach,
     /// The nodes and sites whose traffic is needed. Dropped when the watch ends.
@@ -75,12 +76,12 @@ pub enum WatchState {
     Cancelled,
 }
 
-/// The length of a watch is not valid.
+/// The duration given for `--watch` is malformed or outside `LENGTHS`.
 #[derive(Debug, thiserror::Error)]
 #[error("a watch lasts from 5s to 1h, written like 90s or 5m")]
 pub struct InvalidLength;
 
-/// Parses the length of a watch.
+/// Parses the duration of a watch, such as `90s` or `5m`. It must be from 5 seconds to an hour.
 pub fn parse_length(text: &str) -> Result<Duration, InvalidLength> {
     let length = DurationText::parse(text).map(|length| length.get());
     length
@@ -134,7 +135,7 @@ impl Watch {
         }
     }
 
-    /// Returns the watch of an apply, if it has one.
+    /// Reads the watch from the stored record of an apply. Returns `None` if the apply was not watched.
     pub fn of(record: &ApplyRecord) -> Option<Self> {
         Self::deserialize(record.watch.as_ref()?).ok()
     }
@@ -173,8 +174,8 @@ pub(crate) fn hide_reach(record: &mut ApplyRecord) {
     }
 }
 
-/// Returns a condition for each source whose latest apply was harmful, because the source's files still
-/// have the fault.
+/// Returns a condition for each source (the name under which files are applied) whose latest apply was
+/// harmful. Even after a rollback, the source's files still have the fault.
 pub fn conditions(live: &LiveConfig, now: Timestamp) -> Vec<Condition> {
     let mut sources = BTreeSet::new();
     let mut latest = gateway_entities::apply::applies(live);

@@ -48,7 +48,8 @@ pub(super) struct ChangeReach {
     pub(super) own_rate_limits: BTreeSet<String>,
     /// The owners whose keys get tighter budgets of their own, or other prices.
     pub(super) own_budgets: BTreeSet<String>,
-    /// By owner: the causes of the refusals that the plan has announced.
+    /// The causes of the refusals that the plan has predicted, by the owner of the affected keys. The watch
+    /// does not count these refusals as harm.
     pub(super) announced: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -95,8 +96,9 @@ impl ChangeReach {
         if is_upstream && effects.contains(&Effect::Acceptance) {
             self.upstreams.insert(name.clone());
         }
-        // A new entity reroutes only the requests that use it, so other changed routes are failovers.
-        // Chained rules are the exception, because a usage record names only one rule of a chain.
+        // A new entity reroutes only the requests that use it, so any other request that changes its provider
+        // is a failover and not an effect of the apply. Chained routing rules are the exception, because a
+        // usage record names only one rule of a chain.
         let is_chained = change
             .fields
             .iter()

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::AdminState;
 
-/// The nodes and sites that a watch waits for. Field names are part of the stored format.
+/// The nodes and edge sites whose traffic must be in the store before a watch can declare an apply harmless.
+/// Field names are part of the stored format.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reporters {

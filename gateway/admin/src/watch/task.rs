@@ -29,7 +29,8 @@ use crate::{AdminState, UsageReader, UsageUnavailable};
 
 const LEADER_PAUSE: Duration = Duration::from_secs(2);
 const FOLLOWER_PAUSE: Duration = Duration::from_secs(15);
-/// The pause after a round is this multiple of the round's duration, which bounds the load on the store.
+/// The pause after a pass over all open watches is this multiple of the pass's duration, which bounds the
+/// load on the store.
 const PAUSE_FACTOR: u32 = 4;
 
 /// The length of the period before an apply whose traffic is the baseline.
@@ -275,7 +276,8 @@ impl Round<'_> {
         })
     }
 
-    /// Describes a watch that found no harm, including the traffic that it could not judge.
+    /// Describes a watch that found no harm. `quiet_keys` counts the keys with too little traffic to judge,
+    /// and `left_out` the expected refusals that were ignored.
     fn all_clear(&self, requests: u64, quiet_keys: u64, left_out: u64) -> String {
         let mut parts = vec![format!("no harm in {}", counted(requests, "request"))];
         if left_out > 0 {

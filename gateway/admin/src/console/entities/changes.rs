@@ -162,8 +162,8 @@ async fn save(api: &Api, editor: &Editor<'_>) -> Result<Value, ApiRefusal> {
         return api.post(&format!("/{}", editor.kind.path()), &body).await;
     }
     let path = api_path(editor.kind.path(), editor.name);
-    // Skip the write if nothing changed. It would store the defaults, and lower a token's ceiling to the
-    // reader's permissions.
+    // Skip the write if nothing changed. It would store the defaults, and lower an admin token's `ceiling`
+    // (the cap on its permissions) to the permissions of the console's user.
     if api
         .get(&path)
         .await

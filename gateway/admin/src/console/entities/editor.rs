@@ -110,7 +110,8 @@ impl Editor<'_> {
         }
     }
 
-    /// The entity as a part of a configuration file, with references in place of its secrets.
+    /// Returns the entity as YAML for a configuration file. Literal secrets are replaced by
+    /// `env.SET_THIS_SECRET`.
     pub(super) fn yaml(&self) -> String {
         let mut body = self.body.clone();
         if let (EntityKind::VirtualKey | EntityKind::AdminToken | EntityKind::Site, Some(fields)) =

@@ -12,9 +12,9 @@ use crate::console::api::Api;
 
 #[derive(Clone, Copy)]
 pub(super) enum Input {
-    /// A line of text. The value is the placeholder.
+    /// A line of text. The string is the hint that the empty field shows.
     Text(&'static str),
-    /// A comma-separated list. The value is the placeholder.
+    /// A comma-separated list. The string is the hint that the empty field shows.
     List(&'static str),
     Secret,
     Number,
@@ -23,17 +23,18 @@ pub(super) enum Input {
     /// A menu of values, each with its label.
     Choice(&'static [(&'static str, &'static str)]),
     Period(&'static [&'static str]),
-    /// An amount of dollars. The value is the placeholder.
+    /// An amount of dollars. The string is the hint that the empty field shows.
     Money(&'static str),
-    /// One name from a list.
+    /// One of the names that the `Offer` provides, such as a team.
     Offered(Offer),
-    /// Several names from a list. The text is the placeholder, which says what an absent list means.
+    /// Several of the names that the `Offer` provides. The string is the field's hint, which says what an
+    /// absent list means.
     Picked(Offer, &'static str),
-    /// A known vendor, or the profile of a model server.
+    /// A menu of the known vendors and kinds of model servers.
     Vendor,
 }
 
-/// The source of the names in a list.
+/// Which names a form field offers for selection.
 #[derive(Clone, Copy)]
 pub(super) enum Offer {
     Entities(EntityKind),
@@ -66,7 +67,8 @@ pub(super) struct Repeated {
     pub(super) noun: &'static str,
     /// The JSON of a new item.
     pub(super) item: &'static str,
-    /// If true, the form says whether no rows mean all or none, and has a button to allow all.
+    /// If true, an absent list allows everything and an empty one nothing. The form then says which of the
+    /// two applies, and has a button to allow all.
     pub(super) absent_means_all: bool,
 }
 
