@@ -34,14 +34,15 @@ const FORMER_PREFIX: &str = "rights-";
 /// Number of lines below which the log is not compacted.
 const SHORT: usize = 10_000;
 
-/// The cell log of one process. Its methods block on the disk.
+/// The file in which one process saves its own and its peers' usage, so that limits still hold after a
+/// restart during a partition. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct CellLog {
     folder: PathBuf,
     me: Origin,
     /// The newest state of each cell, by origin, name and epoch.
     cells: BTreeMap<(Origin, Arc<str>, i64), WireCell>,
-    /// The processes whose usage is in the totals; `None` before the first fold.
+    /// The ended processes whose cells were replaced by totals; `None` until that first happens.
     folded: Option<Folded>,
     /// The loaded logs of earlier processes, which are removed after this process has written its own.
     earlier: Vec<PathBuf>,
@@ -66,7 +67,8 @@ struct CellLogLine {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct FoldedLine {
-    /// For each node: its key in hexadecimal digits, and its last folded boot.
+    /// For each node: its key in hexadecimal digits, and the boot number of its last process whose usage is
+    /// folded into the totals.
     folded: Vec<(String, u64)>,
 }
 

@@ -39,14 +39,14 @@ const ASIDE: &str = "cells.log.new";
 /// Longest valid line, in bytes. A batch of 4,096 records is far shorter.
 const LINE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Number of cells per line at the beginning of the log.
+/// The number of cells per line in the snapshot with which a rewritten log begins.
 const CELLS_A_LINE: usize = 1_000;
 
 /// Size below which the log is not compacted, in bytes.
 const SMALL: u64 = 1024 * 1024;
 
-/// The counter log of one `data_dir`. It ignores appended cells until `replace`, `load` or `reopen`
-/// has opened the file. Its methods block on the disk.
+/// The file in `data_dir` with a local copy of the settled usage, for a start without the store. It ignores
+/// appended cells until `replace`, `load` or `reopen` has opened the file. Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct CounterLog {
     folder: PathBuf,

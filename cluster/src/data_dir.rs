@@ -51,7 +51,8 @@ pub(crate) struct DataDir {
     pub(crate) reserve: Arc<DiskReserve>,
 }
 
-/// The locks of this process: both at the start, only `lock` in the end.
+/// The file locks of this process. A starting process holds `next`, and `lock` as soon as it is free. Once it
+/// is the only process in the directory, it keeps only `lock`.
 #[derive(Debug)]
 pub(crate) struct Locks {
     lock: Option<FileLock>,
@@ -175,7 +176,7 @@ pub(crate) fn exclude_nodes(dir: &Path) -> Result<Option<Locks>, StartError> {
     enter(dir, LockMode::Exclusive).map(|(locks, _)| Some(locks))
 }
 
-/// Acquires the locks for this mode. Also returns the boot of the process that has `lock`, if any.
+/// Acquires the locks for this mode. If another process holds the main lock, also returns its boot number.
 fn enter(dir: &Path, lock_mode: LockMode) -> Result<(Locks, Option<u64>), StartError> {
     let locked = || StartError::Locked {
         path: dir.to_owned(),

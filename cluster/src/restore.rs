@@ -67,8 +67,9 @@ impl Restore<'_> {
         Ok(summary)
     }
 
-    /// Repeats the erasures that were made after the backup, and removes them from `undone`. Erasures of end
-    /// users may stay there, because earlier releases recorded them only if there were edge sites.
+    /// Repeats the erasures that were made after the backup, and removes them from `undone`, the list of
+    /// erasures that the restore has reverted. Erasures of end users may stay there, because earlier releases
+    /// recorded them only if there were edge sites.
     fn repeat_erasures(
         &self,
         of_users: &[UserErasure],

@@ -99,8 +99,8 @@ pub(crate) struct Purger {
 struct Sweep {
     data: RetainedData,
     kept: Duration,
-    /// The times of the rows that are left to remove. Its start advances, because Postgres would
-    /// otherwise skip over all deleted index entries for each batch, until the next vacuum.
+    /// The range of times in which expired rows are left to remove. Its start advances, because Postgres
+    /// would otherwise skip over all deleted index entries for each batch, until the next vacuum.
     expired: Range<Timestamp>,
     removed: u64,
 }

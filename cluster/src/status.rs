@@ -22,7 +22,7 @@ pub struct NodeStatus {
     /// The newest failure of the store or the journal. The lock is held only to assign or clone it.
     last_error: Mutex<Option<String>>,
     disk: Mutex<DiskSpace>,
-    /// The counters whose strict budgets stop while usage cannot be recorded.
+    /// The node's counters. Their strict budgets admit no requests while usage cannot be recorded.
     counters: Arc<CounterTable>,
     /// True for SQLite. A store on another machine can still accept records while the local disk is full.
     is_store_local: bool,

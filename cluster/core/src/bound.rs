@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-/// How long a bound that was reached for a moment stays reported, so that a scrape cannot miss it.
+/// How long the node keeps reporting a size limit that it reached only for a moment, so that a metrics scrape
+/// cannot miss it.
 pub const REPORTED_FOR: Duration = Duration::from_mins(5);
 
 /// Longest name of a counter that the store keeps in full, in bytes. Postgres rejects index entries
@@ -24,7 +25,7 @@ pub enum Bound {
 }
 
 impl Bound {
-    /// Names the bound and its consequence, for operators.
+    /// Returns a message for operators that says which size limit was reached, and what follows from that.
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {

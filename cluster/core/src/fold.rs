@@ -19,7 +19,7 @@ use policy::Timestamp;
 use crate::origin::{NodeKey, Origin};
 use crate::wire_cell::WireCell;
 
-/// The origin of the sums of all folded processes.
+/// The placeholder origin whose cells hold the summed usage of all ended processes that were folded.
 pub const TOTALS: Origin = Origin {
     node: NodeKey(0),
     boot: 1,
@@ -32,7 +32,7 @@ pub const FIRST_BOOT: u64 = 6;
 /// The node key of the `Folded` entry that applies to all nodes without an entry of their own.
 pub const OTHER_NODES: NodeKey = NodeKey(u128::MAX);
 
-/// The counter name of a marker, which is an empty cell that stores one entry of a [`Folded`] in its origin.
+/// The counter name of marker cells. A marker has no usage. Its origin field holds one entry of a [`Folded`].
 const MARKER: &str = "folded";
 
 /// A set of ended processes, given by the last folded boot number of each node.
@@ -65,7 +65,7 @@ impl Folded {
             .map(|(node, boot)| Origin { node, boot })
     }
 
-    /// Returns the set that a list of cells carries; `None` if it has no markers.
+    /// Reads the set from the marker cells in `cells` (see [`Self::markers`]); `None` if there are none.
     pub fn of(cells: &[(Origin, WireCell)]) -> Option<Self> {
         let mut markers = cells.iter().filter(|(_, cell)| is_marker(cell)).peekable();
         markers.peek()?;

@@ -254,7 +254,7 @@ pub struct ConfigurationMark {
     pub hash: [u8; 32],
     /// The `revision` field of the configuration file, if it has one.
     pub revision: Option<u64>,
-    /// The hash of each part of the file (`providers`, `models`, …), to name what differs. At most
-    /// 16.
+    /// The hash of each part of the file (`providers`, `models`, …), to name what differs. A peer accepts at
+    /// most 64.
     pub parts: Vec<(String, [u8; 32])>,
 }

@@ -118,7 +118,8 @@ pub struct StrandedLease {
     pub amount: u64,
 }
 
-/// The result of forgetting a node, in numbers of leases.
+/// How many leases of a failed node were released, and how many were kept, when an operator had the cluster
+/// forget it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ForgottenLeases {
     pub released: u64,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// this only matters if that thread hangs.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// A timer that is this late shows that the whole process did not run.
+/// If a timer fires this late, the whole process must have been paused.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// The capacity of the queue from requests to the cluster thread.
@@ -45,7 +45,8 @@ pub(crate) struct ClaimDriver {
 }
 
 impl ClaimClient {
-    /// Makes a claim, and waits for its outcome. Cancel safe.
+    /// Asks the peers to confirm what a request needs of eventual limits, and waits for the outcome. Cancel
+    /// safe.
     pub async fn wait(
         &self,
         needs: Vec<ClaimNeed>,

@@ -66,7 +66,7 @@ pub(crate) enum DriverRequest {
     Call(fn()),
 }
 
-/// Publishes the newest view and wakes threads that wait for a newer one.
+/// Publishes the newest `ClusterView`, and wakes the threads that wait for a newer one.
 #[derive(Default)]
 pub(crate) struct ViewPublisher {
     view: ArcSwap<ClusterView>,
@@ -203,8 +203,8 @@ impl ClusterHandle {
         self.send_command(Command::Drain);
     }
 
-    /// Leaves the cluster and frees its addresses. The node continues without it. For a process
-    /// that finishes its last streams after its successor has taken over.
+    /// Leaves the cluster and frees this node's cluster addresses, while the process keeps running. This lets
+    /// a process finish its last streams after its successor has taken over.
     pub fn leave(&self) {
         self.send_command(Command::Leave);
     }

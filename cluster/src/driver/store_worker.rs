@@ -43,12 +43,14 @@ const LEASE: Duration = Duration::from_secs(20);
 /// How often the cells of the previous process are read until it has exited.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long requests are still written after the driver has ended.
+/// How long queued writes to the store are still executed after the driver has ended.
 const LAST_WRITES: Duration = Duration::from_secs(5);
 
-/// The maximum number of ended windows that are sealed in one transaction.
+/// The maximum number of ended calendar windows that one transaction seals, which moves their cells to the
+/// table of closed periods.
 const SEAL_AT_ONCE: u32 = 1_000;
-/// Time limit for the transactions of one request to seal windows or to fold.
+/// The time limit for the transactions of one request that seals ended windows, or that folds the usage of
+/// ended processes into totals.
 const SEAL_FOR: Duration = Duration::from_secs(2);
 
 /// The handle of the thread `tyr-cluster-store`. The thread ends once this is dropped and its queue is empty.
@@ -307,8 +309,9 @@ impl StoreWorkerConfig {
         Ok(rows)
     }
 
-    /// Seals windows that have ended, then removes sealed ones that are older than the retention.
-    /// Stops after [`SEAL_FOR`]; the next request continues.
+    /// Seals the calendar windows that have ended, which moves their cells to the table of closed periods.
+    /// Then removes sealed windows that are older than the retention. Stops after [`SEAL_FOR`]; the next
+    /// request continues.
     fn seal(&self, term: u64) -> Result<u64, StoreError> {
         let before = Timestamp(self.clock.now().0.saturating_sub(SEAL_AFTER_MS));
         let sealing = WindowSealRequest {

@@ -50,7 +50,7 @@ struct EntityLogShared {
     last_good: LastGoodFile,
     key: Mutex<AuditKey>,
     loaded: Mutex<Vec<Entity>>,
-    /// The kinds and names of the tombstones at the start.
+    /// The kinds and names of the entities that were already deleted when the node started.
     deleted: BTreeSet<(String, String)>,
     /// How far this node has read. It stays locked during each write and poll of the store, so that
     /// a poll recognizes the writes of this node.

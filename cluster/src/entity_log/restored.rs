@@ -121,8 +121,9 @@ pub(crate) fn kept_writes(
 }
 
 impl EntityLog {
-    /// Compares all entities with the store and returns `None`, if the store has lost a change that this node
-    /// has seen. Otherwise returns the store's revision, or `None` for SQLite, which does not report one.
+    /// Checks whether the store has lost a change that this node has seen. If so, compares all entities with
+    /// the store and returns `None`. Otherwise returns the store's revision, or `None` for SQLite, which does
+    /// not report one.
     pub(super) fn resync_if_rolled_back(
         &self,
         seen: &mut EntityReadProgress,

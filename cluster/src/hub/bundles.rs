@@ -24,14 +24,16 @@ use crate::site::{SiteEntities, compress_entities};
 /// their total size.
 const MAX_EARLIER_REVISIONS: usize = 32;
 const MAX_EARLIER_ENTITIES: usize = 200_000;
-/// Updates below this size, such as a revocation, are sent uncompressed, so they never wait for other sites.
+/// Updates below this size, such as a revocation, are sent uncompressed, so they never wait while an update
+/// for another site is compressed.
 const MIN_COMPRESSED_BYTES: usize = 4 << 10;
 
 /// Allows one compression at a time. Hundreds of sites may connect at once, and must not take the
 /// cores that serve requests.
 static COMPRESSION_TURN: Semaphore = Semaphore::const_new(1);
 
-/// The current bundle of one site, and the recent ones from which differences can be sent.
+/// The current bundle of one edge site (the part of the configuration that it may have), and the recent ones
+/// from which differences can be sent.
 #[derive(Clone, Debug, Default)]
 pub struct SiteExport {
     pub(super) current: Arc<SiteEntities>,
@@ -39,9 +41,9 @@ pub struct SiteExport {
     earlier: Vec<Arc<SiteEntities>>,
 }
 
-/// The terms and entities that the hub has sent to a site, on which the next update builds.
+/// The settings and entities that the hub has sent to a site, on which the next update builds.
 pub(super) struct SentBundle {
-    /// The site's terms as last sent. `None` before the first update.
+    /// The site's own settings, such as its offline allowance, as last sent. `None` before the first update.
     terms: Option<wire::Terms>,
     entities: Arc<SiteEntities>,
 }
@@ -65,7 +67,8 @@ impl SiteExport {
 }
 
 impl Hub {
-    /// Returns the revision that a site should have. `None` on a node without `hub.listen`.
+    /// Returns the revision of the configuration bundle that a site should have. `None` on a node without
+    /// `hub.listen`.
     pub fn bundle_revision(&self, site: &str) -> Option<u64> {
         Some(self.exports.borrow().get(site)?.current.revision())
     }

@@ -55,7 +55,7 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// for the node.
 const MAX_STORE_CALLS: usize = 2;
 
-/// The bundles of every site, by its name.
+/// The bundles (the parts of the configuration that a site may have) of all edge sites, by site name.
 pub type SiteExports = HashMap<String, SiteExport>;
 
 /// A site's token that a rotation has replaced. It stays valid for a grace period.
@@ -116,7 +116,7 @@ pub struct Hub {
 #[derive(Debug, Default)]
 struct Callers {
     calls: HashMap<KeyHash, TokenCalls>,
-    /// The installations of sites that are known to be registered in the store.
+    /// The installations that are known to be registered in the store. An installation is one disk of a site.
     registered: HashSet<Origin>,
     /// The installations that have reported a version before 0.5.
     outdated: HashSet<Origin>,

@@ -39,7 +39,7 @@ impl Hub {
         Err(refusal())
     }
 
-    /// Refuses an installation whose last report had an outdated version.
+    /// Refuses an installation (one disk of a site) whose last report named a version of Tyr that is too old.
     pub(super) fn refuse_outdated(&self, origin: Origin) -> Result<(), Status> {
         if self.callers().outdated.contains(&origin) {
             return Err(refusal());

@@ -62,8 +62,8 @@ pub(super) fn confine(
     record
         .tags
         .insert("site".to_owned(), site.terms.name.clone());
-    // Stored objects are dropped, because a site could use them to give a key access to any file or
-    // response of the provider's account.
+    // Drop the record's list of objects stored at the provider. A site could use it to give a key access to
+    // any file or response of the provider's account.
     record.objects.clear();
     record.started_at = record.started_at.min(now);
     record.cost = record.cost.min(COST_MAX);
@@ -101,7 +101,8 @@ pub(super) fn confine(
     Ok(record)
 }
 
-/// Returns the charges that a record lacks because its site was offline, or too old for a budget.
+/// Returns the charges that a record lacks for budgets that its site did not know, because the site was
+/// offline or runs too old a version.
 fn charges_of_unknown_budgets(
     record: &UsageRecord,
     policy: &Snapshot,
@@ -156,7 +157,8 @@ fn is_same_budget(one: &CounterId, other: &CounterId) -> bool {
         && (!is_of_choice || one.entity == other.entity)
 }
 
-/// Keeps the refusal counts that are plausible and concern a key of the site, or no key. Drops duplicates.
+/// Filters a site's counts of refused requests. Keeps those that are plausible and concern a key of the site,
+/// or no key. Drops duplicates.
 pub(super) fn confine_refusals(
     mut totals: Vec<RefusalTotal>,
     site: &SiteScope,

@@ -14,8 +14,8 @@ use super::service::unavailable;
 use super::session::Session;
 use crate::site::SiteEntities;
 
-/// The longest interval between two updates of the fleet's spend to a site. They matter for budgets
-/// that the site itself is not using.
+/// The longest interval between two updates that tell a site what all nodes and other sites have spent. They
+/// matter for budgets that the site itself is not using.
 const USAGE_EVERY: Duration = Duration::from_secs(30);
 
 /// The period and the total usage that were last sent to a site, by counter name.

@@ -169,8 +169,8 @@ impl Committer {
         (batch, open)
     }
 
-    /// Takes all remaining records at the stop. It waits until the depth is zero, because a
-    /// recorder that has raised the depth without seeing `stopped` is about to push its record.
+    /// Takes all remaining records at the stop. It waits until `queue_depth` is zero, because a recorder that
+    /// has raised that count without seeing `stopped` is about to push its record.
     fn drain(&self, batch: &mut Vec<UsageRecord>) {
         while self.depth() > 0 {
             match self.queue.try_recv() {

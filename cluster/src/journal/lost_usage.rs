@@ -24,8 +24,8 @@ use crate::counter_log::CounterLog;
 /// The file in which the id of the last stored record is saved for the next process.
 const FILE: &str = "last-stored.json";
 
-/// The maximum number of stored records that are remembered between two checks. A further one
-/// replaces the newest.
+/// The maximum number of stored usage records that are remembered until the next check that the store still
+/// has them. A further one replaces the newest.
 const MAX_WITNESSES: usize = 1_024;
 
 #[derive(Debug)]
@@ -118,8 +118,8 @@ fn write_back(store: &PostgresStore, log: &CounterLog, in_cluster: bool) -> Resu
     Ok(())
 }
 
-/// Returns the totals that make the stored cells add up to the sums in `known`. A node without a
-/// cluster needs this, because its local copy has only sums.
+/// Returns the cells to store under the origin `TOTALS`, so that the stored cells add up to the sums in
+/// `known`. A node without a cluster needs this, because its local copy has only sums.
 fn totals_for(
     known: &[(Origin, WireCell)],
     stored: &[(Origin, WireCell)],

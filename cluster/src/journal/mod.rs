@@ -104,10 +104,10 @@ pub(crate) struct StoreMaintenance {
     pub(crate) counter_log: Option<Arc<CounterLog>>,
     /// Detects that a restore has lost usage records. `None` for SQLite.
     pub(crate) loss_detector: Option<LossDetector>,
-    /// The recovery of the counters. It is pending if the store was unreachable or accepted no
+    /// The reload of the counters from the store. It is pending if the store was unreachable or accepted no
     /// records at the start.
     pub(crate) recovery: Arc<StoreRecovery>,
-    /// True if the node is part of a cluster, whose leader seals windows that have ended.
+    /// True if the node is part of a cluster, whose leader then closes the calendar windows that have ended.
     pub(crate) in_cluster: bool,
     /// True if the store is a SQLite file, whose writes are paced.
     pub(crate) is_local: bool,

@@ -157,8 +157,8 @@ impl Recorder {
         answer.recv().unwrap_or(Err(FlushError::Stopped))
     }
 
-    /// Flushes if pacing is holding records back from the store. Call it before reading usage
-    /// records. Errors are ignored, because that read reports a failing store.
+    /// Flushes if records are waiting only because writes to the store are rate-limited. Call it before
+    /// reading usage records. Errors are ignored, because that read reports a failing store.
     pub fn flush_paced(&self) {
         let status = &self.shared.status;
         if self.shared.backlog.is_paced()

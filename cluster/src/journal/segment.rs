@@ -176,7 +176,6 @@ impl SegmentDir {
         self.file(id).exists()
     }
 
-    /// Full path of a segment.
     pub(super) fn file(&self, id: SegmentId) -> PathBuf {
         self.path.join(id.to_string())
     }

@@ -28,7 +28,7 @@ use crate::status::NodeStatus;
 
 const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
 
-/// The time limit for merging the cells of ended processes in one round, because usage records wait
+/// How long one call of `merge` may spend on merging the cells of ended processes. Usage records wait
 /// meanwhile.
 const MERGE_FOR: Duration = Duration::from_secs(1);
 
@@ -36,7 +36,8 @@ const MERGE_FOR: Duration = Duration::from_secs(1);
 /// Heartbeats and the other periodic work of a cluster notice an outage sooner.
 const CLUSTER_CHECK_PAUSE: Duration = Duration::from_secs(5);
 
-/// The maximum number of passes in which a recovery tries to store all waiting records. It is then postponed.
+/// The maximum number of passes in which this thread tries to store all waiting records before it reloads the
+/// counters from the store. If records remain, the reload is postponed.
 const CATCH_UP_PASSES: u32 = 16;
 
 /// Uploads segments and removes them afterwards.
@@ -49,7 +50,7 @@ pub(super) struct SegmentUploader {
     status: Arc<NodeStatus>,
     takeover: Option<DataDirTakeover>,
     maintenance: StoreMaintenance,
-    /// Position of the merge of cells of ended processes; `None` once it is complete.
+    /// Where the merging of the stored cells of ended processes continues; `None` once it is complete.
     merging: Option<CellCursor>,
     /// The lease that keeps other nodes from using this Postgres database. `None` in a cluster, and
     /// on SQLite.
@@ -59,7 +60,7 @@ pub(super) struct SegmentUploader {
     complaints: LogThrottle,
 }
 
-/// Why a round of the thread `tyr-store` did not complete.
+/// Why the thread `tyr-store` could not complete its pending work.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
     #[error("{0}")]
@@ -377,8 +378,8 @@ impl SegmentUploader {
         self.store.load(CellLoadOptions {
             now,
             per_origin: self.maintenance.in_cluster,
-            // The records of this process are added to the local copy as they are stored, so the
-            // load must not count ahead of them.
+            // The records of this process are added to the local copy as they are stored. So the load leaves
+            // out usage that it has reported ahead of its records, which would count twice.
             tailed_origin: Some(self.origin(self.segment_dir.boot())),
         })
     }

@@ -26,7 +26,6 @@ use crate::status::NodeStatus;
 /// Capacity of the queue of store responses for the driver.
 const STORE_REPLY_QUEUE: usize = 64;
 
-/// The configuration of the cluster, and the counters of this node.
 #[derive(Debug)]
 pub(super) struct ClusterJoin {
     pub(super) config: ClusterConfig,

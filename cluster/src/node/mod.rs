@@ -31,7 +31,6 @@ use crate::retention::Purger;
 use crate::status::NodeStatus;
 use crate::worker::Worker;
 
-/// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The data directory of this node. It is created if needed, and each running node needs its own.
@@ -42,7 +41,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// The key that signs the rows of the audit log.
     pub audit: AuditKey,
-    /// Selects the changes that outlive a restore of Postgres while this node was stopped.
+    /// Selects the entity changes that are written back at the start, if Postgres was restored from a backup
+    /// while this node was stopped.
     pub keep_after_restore: KeepAfterRestore,
     /// The cluster to join; needs Postgres.
     pub cluster: Option<ClusterConfig>,
@@ -209,8 +209,8 @@ fn start_with(
 /// seems older than the previous one at its address.
 fn follow_known_runs(data_dir: &mut DataDir, store: &dyn Store) -> Result<(), StartError> {
     let Ok(rows) = store.heartbeats() else {
-        // The store is unreachable, so the boot number stays. Gossip replaces the earlier run once
-        // it sees this process.
+        // The store is unreachable, so the boot number stays. Other nodes replace the earlier run in their
+        // member lists once gossip reports this process.
         return Ok(());
     };
     let newest = rows.iter().map(|row| row.origin.boot).max();
@@ -265,7 +265,7 @@ impl Node {
         UsageLog::new(Arc::clone(&self.store), Arc::clone(&self.retention))
     }
 
-    /// Returns the reader of the objects that providers keep for virtual keys.
+    /// Returns the reader of the objects that providers keep for virtual keys, such as files and responses.
     pub fn stored_objects(&self) -> StoredObjects {
         StoredObjects::new(Arc::clone(&self.store), self.node_key)
     }

@@ -15,7 +15,7 @@ use super::StoreConfig;
 use crate::entity_log::{log_audit_row, read_entities};
 use crate::error::StartError;
 
-/// An open store without a node. Calls block.
+/// A store that is open without a running node. Its methods block.
 #[derive(Clone, Debug)]
 pub struct StandaloneStore {
     store: Arc<dyn Store>,

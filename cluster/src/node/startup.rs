@@ -124,7 +124,7 @@ impl OpenedStore {
     }
 }
 
-/// The cells that a node starts with.
+/// The settled usage that a starting node has loaded from the store or from its local copy.
 #[derive(Debug)]
 pub(super) struct InitialCells {
     /// The settled cells, summed over all origins.
@@ -195,7 +195,7 @@ impl InitialCells {
     }
 }
 
-/// The local copy of the cells, for the cluster.
+/// The usage from this node's disk that the cluster starts with if the store is unreachable.
 #[derive(Debug)]
 pub(super) enum LocalCells {
     /// The store is reachable, so the cluster loads the cells from it.

@@ -14,7 +14,8 @@ use tokio::time::sleep;
 
 use super::{BearerToken, Context, SiteLimits, wire};
 
-/// The lowest `WatchRequest::protocol` at which sites acknowledge bundles.
+/// The lowest `WatchRequest::protocol` at which a site acknowledges its bundle, the configuration that the
+/// hub sends it.
 pub const BUNDLE_PROTOCOL: u32 = 1;
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
@@ -37,7 +38,8 @@ pub trait SiteConfig: Send + Sync + Debug {
     fn reloaded_token(&self) -> Option<BearerToken>;
 }
 
-/// A bundle, or the changes to one. The default removes everything that the site has received.
+/// A bundle (the configuration that the hub sends to a site), or the changes to one. The default value
+/// removes everything that the site has received.
 #[derive(Debug, Default)]
 pub struct BundleUpdate {
     /// The revision that `entities` change; `None` if they are the whole bundle.

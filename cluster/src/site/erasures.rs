@@ -59,7 +59,8 @@ impl UserErasure {
     }
 }
 
-/// The erasures that a site has received, by slot.
+/// The erasures of end users that a site has received, by slot. A slot is the name of the erasure's entity.
+/// There is a fixed number of them, so later erasures reuse them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReceivedErasures(BTreeMap<String, UserErasure>);
 
@@ -71,7 +72,8 @@ impl ReceivedErasures {
         self.0.extend(erasures.into_iter().filter_map(parse));
     }
 
-    /// Queues failed erasures for another attempt. A newer erasure in the same slot takes precedence.
+    /// Queues failed erasures for another attempt. A newer erasure with the same entity name takes
+    /// precedence.
     pub(super) fn put_back(&mut self, mut failed: Self) {
         failed.0.append(&mut self.0);
         *self = failed;

@@ -37,7 +37,8 @@ pub(super) struct Link {
     pub(super) report_now: Notify,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) erasures: RefCell<ReceivedErasures>,
-    /// The ids of records that the hub has acknowledged before they were in the outbox.
+    /// The ids of usage records that the hub has acknowledged before they reached the outbox, the queue of
+    /// unsent records on the site's disk.
     pub(super) sent_early: RefCell<HashSet<String>>,
 }
 

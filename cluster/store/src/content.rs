@@ -11,7 +11,8 @@ use crate::{StoreError, UsageLog};
 /// The maximum number of rows in one statement. With SQLite, usage records wait while a statement runs.
 const ROWS: usize = 200;
 
-/// Reads and writes the content log. Calls block.
+/// Reads and writes the content log, which has the encrypted bodies of requests and responses. Its methods
+/// block.
 #[derive(Clone, Debug)]
 pub struct ContentStore(pub(super) UsageLog);
 
@@ -22,7 +23,7 @@ pub struct ContentBlob {
     pub key: String,
     /// The end user of the request, or an empty string if it has none.
     pub user: String,
-    /// The retention counts from this time.
+    /// The time from which the blob's retention period is counted.
     pub kept_from: Timestamp,
     pub body: String,
 }

@@ -19,7 +19,8 @@ impl ContentStore {
         Ok(Self::new(UsageLog::new(Arc::new(store), Arc::default())))
     }
 
-    /// Repeats an erasure in each copy of the database.
+    /// Repeats an erasure in each copy that a migration or a restore has left beside the database. A copy in
+    /// which that fails is removed.
     pub(crate) fn erase_in_copies(
         &self,
         erase: impl Fn(&Self) -> Result<(), StoreError>,

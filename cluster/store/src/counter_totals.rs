@@ -8,7 +8,7 @@ use crate::error::StoreError;
 /// The maximum number of counters that one statement reads.
 const BATCH: usize = 250;
 
-/// Returns the totals by counter and epoch.
+/// Returns the stored usage of these counters, summed over all nodes and sites, by counter and epoch.
 pub(crate) fn read(
     store: &dyn SqlStore,
     counters: &[String],

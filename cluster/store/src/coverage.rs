@@ -17,7 +17,8 @@ pub struct UsageCoverage {
     pub records_from: Option<Timestamp>,
     /// The store has every daily sum from this time on; `None` if none was removed.
     pub sums_from: Option<Timestamp>,
-    /// From this time on, the rollups are complete, and reports can read them instead of the records.
+    /// From this time on, the rollups (usage that is summed up per interval) are complete, and reports can
+    /// read them instead of the records.
     pub rollups_from: Timestamp,
     /// True if the report covers only part of a UTC day whose usage records were removed, so its
     /// daily sum cannot be used.
@@ -28,7 +29,7 @@ pub struct UsageCoverage {
     pub lost_from: Option<Timestamp>,
 }
 
-/// Returns [`UsageCoverage::records_from`].
+/// Returns the time from which the store has every usage record; `None` if none was removed.
 pub(crate) fn records_from(store: &dyn SqlStore) -> Result<Option<Timestamp>, StoreError> {
     kept_from(store, "records_from_ms")
 }
@@ -106,8 +107,8 @@ fn lacks_records(
             .push(if index == 0 { "(" } else { ", " })
             .push_number(day * DAY_MS);
     }
-    // Daily sums do not have the requested model, so that filter is dropped: any of them may
-    // include the model.
+    // Daily sums do not record which model was requested. So that filter is dropped, and any daily sum counts
+    // as a possible match.
     let mut query = query.clone();
     query
         .only

@@ -26,16 +26,20 @@ pub(crate) use self::slots::{Slot, Slots, in_turn};
 use crate::fold::{FIRST_BOOT, TOTALS};
 use crate::origin::Origin;
 
-/// Most cells of all origins.
+/// The most cells that a node keeps, of all processes together. A cell is what one process has counted on one
+/// counter in one epoch. Cells of live processes, totals and sites are accepted up to twice this number.
 pub const MAX_CELLS: usize = 1_000_000;
 
-/// Most origins: live processes, and ended ones that are not folded yet.
+/// The most origins (runs of a node) whose cells a node keeps. Ended runs count until their usage is folded
+/// into totals. Live processes, totals and sites are accepted up to twice this number.
 pub const MAX_ORIGINS: usize = 4_096;
 
-/// Largest accepted amount. With larger ones the sum over all origins could overflow a `u64`.
+/// The largest amount that is accepted in a cell. With larger ones, the sum over all processes could overflow
+/// a `u64`.
 const MAX_AMOUNT: u64 = 1 << 56;
 
-/// The largest accepted sum of all folded processes. In nano-dollars, this is over four billion dollars.
+/// The largest amount that is accepted in a cell of the totals, which sum up the usage of ended processes. In
+/// nano-dollars, this is over four billion dollars.
 const MAX_TOTAL: u64 = 1 << 62;
 
 /// How long an expired cell is kept, in milliseconds, for nodes whose clock is behind.
@@ -44,7 +48,7 @@ pub const GRACE_MS: u64 = 5_000;
 /// The key of a cell within its origin: the counter and the epoch.
 pub(crate) type CellKey = (Slot, i64);
 
-/// The amounts that a cell adds to its counter.
+/// What a cell adds to its counter: `used` is settled usage, and `held` is reserved by requests in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amounts {
     pub(crate) used: u64,
@@ -66,7 +70,6 @@ pub(crate) enum Merged {
     Refused,
 }
 
-/// A cell that was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Removed {
     pub(crate) origin: Origin,
@@ -74,7 +77,7 @@ pub(crate) struct Removed {
     pub(crate) amounts: Amounts,
 }
 
-/// The cells of all origins.
+/// This node's in-memory copy of the cells of all processes, including its own.
 #[derive(Debug)]
 pub(crate) struct CellStore {
     origins: BTreeMap<Origin, OriginCells>,

@@ -34,7 +34,8 @@ const PART_BYTES: usize = 1 << 20;
 /// Most bytes that a cell's numbers take on the wire.
 const CELL_BYTES: usize = 64;
 
-/// The sender's table: names that the receiver knows, with their numbers.
+/// The sender's table of the counter names that it has already sent on a link, each with the number that
+/// stands for it in later cells.
 #[derive(Debug, Default)]
 pub(super) struct CounterTextEncoder {
     numbers: HashMap<Arc<str>, u32>,
@@ -43,7 +44,7 @@ pub(super) struct CounterTextEncoder {
     begin_anew: bool,
 }
 
-/// The receiver's table: the names by number.
+/// The receiver's table of the counter names that have arrived on a link, indexed by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct CounterTextDecoder {
     texts: Vec<Option<Arc<str>>>,

@@ -5,7 +5,7 @@ use proto::v1 as wire;
 use super::{FrameError, MAX_FRAME_ITEMS, at_most};
 use crate::message::{BATCH_CLAIMS, ClaimUpdate, RequestClaim};
 
-/// The most limits that one claim may name.
+/// The most limits that a request may name in one claim, which asks the peers to confirm its amounts.
 const MAX_AMOUNTS: usize = 512;
 
 pub(super) fn update_to(update: ClaimUpdate) -> wire::ClaimUpdate {

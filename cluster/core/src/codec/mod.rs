@@ -29,13 +29,13 @@ use crate::message::{
     OUTCOME_BYTES, Outcome,
 };
 
-/// Largest frame in bytes: an outcome of the largest size, with its other fields.
+/// The largest frame in bytes. It fits the largest result of a leader task, with its other fields.
 pub const FRAME_BYTES: usize = OUTCOME_BYTES + (64 << 10);
 
 /// The most section hashes in one `ConfigurationMark`.
 const MAX_MARK_PARTS: usize = 64;
 
-/// Longest name in bytes. Names are logged and shown with each peer.
+/// The longest name that is accepted in a frame, in bytes. Names are logged and shown with each peer.
 const NAME_BYTES: usize = 256;
 
 /// Most entities or origins in one frame. Senders stay far below it.

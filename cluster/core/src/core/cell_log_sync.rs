@@ -20,7 +20,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often the usage of other nodes is written to the cell log.
 const REMOTE_EVERY: Duration = Duration::from_secs(2);
 
-/// Tracks the changes that the cell log does not have yet.
+/// Tracks the changed cells that are not written yet to the cell log, a file that this node reads at a
+/// restart.
 #[derive(Debug, Default)]
 pub(super) struct CellLogSync {
     /// The cells of this process that changed since the last write.
@@ -29,7 +30,7 @@ pub(super) struct CellLogSync {
     /// When the last write failed. `None` if it succeeded.
     failed_at: Option<Duration>,
     next_remote: Duration,
-    /// The set of folded processes that was last written to the log.
+    /// The set of ended processes whose usage is folded into totals, as last written to the log.
     folded: Folded,
 }
 

@@ -124,10 +124,10 @@ pub enum StoreRequest {
     ReadHeartbeats,
     /// Read the unexpired cells of all origins.
     LoadCells,
-    /// Raise the stored cells to these values. A batch has at most 2,000 cells, plus the fold markers if it
-    /// contains totals.
+    /// Raise the stored cells to these values. A batch has at most 2,000 cells. If it contains the totals of
+    /// ended processes, it also has empty marker cells that say which processes they include.
     FlushCells(Vec<(Origin, WireCell)>),
-    /// Replace the stored cells of these ended processes by totals.
+    /// Replace the stored cells of these ended processes by one sum per counter and epoch.
     Fold(Folded),
     /// Take or renew the lease of a leader task for 20 s, and get its fencing term.
     TakeTerm {
@@ -150,7 +150,8 @@ pub enum StoreRequest {
     EntitiesSince {
         after: u64,
     },
-    /// Seal the totals of past periods, under the term of the task `SEAL_TASK`.
+    /// Seal the calendar windows that have ended: move their cells to the table of closed periods. `term` is
+    /// this node's fencing term for the task `SEAL_TASK`.
     SealWindows {
         term: u64,
     },

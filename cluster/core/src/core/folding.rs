@@ -17,9 +17,9 @@ use crate::heartbeat::HEARTBEAT_KEPT;
 use crate::message::{CAP_FOLDS, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
 
-/// A process is folded this long after it shut down or its node restarted. That leaves time for a long drain,
-/// and for an operator to inspect its leases. A process that only went silent may still run, so it is folded
-/// when its heartbeat is removed.
+/// How long after a process shut down, or its node restarted, its usage is folded into the totals. That
+/// leaves time for a long drain, and for an operator to inspect its leases. A process that only went silent
+/// may still run, so it is folded when its heartbeat is removed.
 const FOLD_AFTER: Duration = Duration::from_hours(6);
 
 /// The interval between folds. Each fold makes all nodes read the store, so processes are folded in batches.
@@ -118,7 +118,8 @@ impl Core {
         }
     }
 
-    /// Folds the processes in `folded` on this node, and sends the enlarged set to all peers.
+    /// Replaces this node's cells of the ended processes in `folded` by totals, and sends the enlarged set of
+    /// folded processes to all peers.
     pub(super) fn adopt_folded(&mut self, folded: &Folded, now: Now) {
         if self.counter_sync.folded().includes(folded) {
             return;

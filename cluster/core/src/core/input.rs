@@ -144,7 +144,7 @@ pub enum StoreReply {
         cells: Vec<(Origin, WireCell)>,
         result: Result<(), ()>,
     },
-    /// True if the store has more cells to fold.
+    /// The result is true if the store still has cells of ended processes to replace by totals.
     Fold(Result<bool, ()>),
     /// The fencing term that this node holds for the next 20 s; `None` if another node holds the task.
     TakeTerm {
@@ -172,7 +172,7 @@ pub enum StoreReply {
         after: u64,
         result: Result<Vec<Entity>, ()>,
     },
-    /// The result is the number of windows that were sealed.
+    /// The result is the number of ended calendar windows that the store has closed.
     SealWindows {
         term: u64,
         result: Result<u64, ()>,

@@ -21,7 +21,8 @@ pub(super) struct LocalNode {
     pub peers: BTreeMap<NodeKey, Peer>,
     pub effects: Vec<Effect>,
     pub figures: ClusterStats,
-    /// When each size limit was last reached, for the limits that current state does not show.
+    /// When each internal size limit was last reached. It has only those limits for which that cannot be seen
+    /// from the current state.
     pub reached: BTreeMap<Bound, Duration>,
     pub draining: bool,
     pub left: bool,
@@ -54,7 +55,8 @@ impl LocalNode {
         self.peers.get(&node)?.link()
     }
 
-    /// Returns the link to this very process; `None` if the node's link leads to another boot.
+    /// Returns the link to a process; `None` if its node has no link, or the link leads to another run of
+    /// that node.
     pub(super) fn link_to(&self, process: Origin) -> Option<&PeerLink> {
         self.link(process.node)
             .filter(|link| link.origin() == process)

@@ -21,13 +21,12 @@ use crate::view::{
     TermView, VIEW_LIMITS, WaitingFeature,
 };
 
-/// Most members in a view.
+/// The most members that a `ClusterView` lists.
 const VIEW_MEMBERS: usize = 512;
 
 /// A larger difference between clocks is reported as a problem, in milliseconds.
 const SKEW_MS: u64 = 100;
 
-/// Amounts by counter and epoch.
 #[cfg(test)]
 type CountedOf = BTreeMap<(String, i64), u64>;
 
@@ -147,8 +146,8 @@ impl Core {
         members
     }
 
-    /// Returns true if other nodes are expected but none is reachable or merged, or if neither the
-    /// store nor a peer has sent any counts.
+    /// Returns true if other nodes are expected, but none is live or this node has not merged their state
+    /// yet. Also returns true if neither the store nor a peer has sent any usage.
     fn is_without_peers(&self) -> bool {
         let config = &self.local.config;
         // With ephemeral nodes, only the heartbeats show whether another node still runs.

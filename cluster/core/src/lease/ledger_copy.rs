@@ -32,9 +32,10 @@ pub(super) struct LedgerCopy {
     /// The amount leased to all sites, by counter and period.
     totals: BTreeMap<Arc<str>, BTreeMap<i64, KnownTotal>>,
     cursor: Option<LedgerCursor>,
-    /// When the last read of the ledger was sent to the store.
+    /// When this node last asked the store for the ledger: the leases of failed nodes and of edge sites.
     read_at: Duration,
-    /// True if this node has had a complete copy of all stranded leases and site totals.
+    /// True if this node has had a complete copy of the leases that failed nodes left behind, and of the
+    /// totals leased to edge sites.
     pub(super) is_complete: bool,
     /// True if the store had more stranded leases or site totals at the last read than one read returns.
     pub(super) is_truncated: bool,

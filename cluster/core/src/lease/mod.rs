@@ -60,7 +60,8 @@ const LEASE_VALIDITY: Duration = Duration::from_secs(15);
 /// A lease that was not renewed for this long is stranded: its holder has stopped using it.
 pub const STRANDED_AFTER: Duration = Duration::from_secs(20);
 
-/// How long the node that stored a job, such as a batch, watches it before another one may.
+/// How long a job at a provider, such as a batch, is assigned to the node that stored it. Unless that node
+/// renews this lease, another node may then take over watching the job.
 pub const JOB_LEASE: Duration = Duration::from_secs(60);
 
 /// How often a node renews the leases of its jobs and takes over expired ones.
@@ -74,7 +75,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 const LEDGER_READ_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The round number of calls and polls that are not part of a round, such as probes.
+/// The round number of store calls and polls that belong to no round (batch of lease changes), such as
+/// probes.
 const NO_ROUND: u64 = 0;
 
 /// The round number of the calls that return all leases at shutdown.
@@ -118,7 +120,7 @@ pub enum LeaseInput {
     },
     /// This node's previous process has exited after a handover, and has saved these leases.
     Returned(SavedLeases),
-    /// An operator has released stranded leases.
+    /// An operator has released the leases that a failed process left behind.
     Forgotten,
     /// The process is draining, so it stops leasing more than its requests need.
     Drain,
@@ -177,7 +179,8 @@ pub(crate) struct Leases {
     own: BTreeMap<Arc<str>, OwnLease>,
     known: KnownClaims,
     ledger: LedgerCopy,
-    /// The IDs of running site calls during which no lease was confirmed without the store.
+    /// The IDs of the running store calls that lease budgets to edge sites. A call is listed only as long as
+    /// no lease was confirmed without the store since it began.
     site_calls: BTreeSet<u64>,
     /// True if some known claims still have to be written to the store.
     has_unstored: bool,
@@ -190,7 +193,7 @@ pub(crate) struct Leases {
     due: WorkQueue,
     router: Router,
     round: Option<Round>,
-    /// The number of the newest round.
+    /// The number of the newest round. A round is one batch of lease changes.
     rounds: u64,
     last_round: Duration,
     /// Paces the rounds like a leaky bucket: each round moves this time forward by one interval.
@@ -313,7 +316,8 @@ impl Leases {
         self.begin_round(usage, now);
     }
 
-    /// Expires waits, renews leases and starts the next round. Call this every few milliseconds.
+    /// Times out waiting requests, renews leases and starts the next batch of lease changes. Call this every
+    /// few milliseconds.
     pub(crate) fn tick(&mut self, usage: &dyn KnownUsage, now: Now) {
         if self.is_closed {
             return;
@@ -479,7 +483,8 @@ impl Leases {
         for mut lease in std::mem::take(&mut self.own).into_values() {
             let mut claim = lease.shrink(0, &mut self.holder, now);
             lease.counter.set_lease(None);
-            // Only jobs at providers outlast the process. The node that takes one over reserves it again.
+            // What is still leased belongs to jobs at providers, such as batches, which outlast this process.
+            // The claim may expire, because the node that takes over a job reserves its amount again.
             if claim.can_strand() {
                 let ttl = JOB_LEASE + CLAIM_JOBS_EVERY;
                 (claim.ttl, claim.expires_at) = (Some(ttl), now.wall.plus(ttl));

@@ -23,7 +23,7 @@ const SPARE_DIVISOR: u64 = 50;
 const SPARE_REQUESTS: u64 = 8;
 
 /// Until about this many requests have used a lease, its unused part is at most one reservation. So a node
-/// that fails after a few requests strands little.
+/// that fails after a few requests leaves little of the limit blocked.
 const SLOW_START_REQUESTS: u32 = 16;
 
 /// A lease without requests for this long is returned.
@@ -62,7 +62,8 @@ pub(super) struct OwnLease {
     claimed: u64,
     /// False if the store does not have the result of the last lease request.
     pub(super) is_stored: bool,
-    /// The lease is refilled when its unused amount falls to this value; `None` if it has no spare.
+    /// The lease is refilled when its unused amount falls to this value; `None` if nothing was leased beyond
+    /// what requests need.
     refill_at: Option<u64>,
     /// The leases of other processes, as of the last request.
     pub(super) others: Vec<OpenLease>,

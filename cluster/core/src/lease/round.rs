@@ -20,13 +20,13 @@ use crate::lease_message::{
 use crate::origin::Origin;
 use crate::time::Now;
 
-/// Most leases in one round.
+/// The most leases that are changed in one round, which is usually one call to the store.
 pub(super) const MAX_ROUND_LEASES: usize = 500;
 
-/// Most claims that one poll collects from all peers.
+/// The most claims (reports of a lease) that one poll collects from all peers together.
 const POLLED_CLAIMS: usize = 2_000;
 
-/// Mean interval between rounds: at most 17 transactions a second.
+/// The mean interval between two batches of lease changes. It allows about 17 store transactions a second.
 const MEAN_ROUND_INTERVAL: Duration = Duration::from_millis(60);
 
 /// The mean interval between rounds while requests wait, on a node with fewer than [`MANY_LEASES`] leases.
@@ -45,9 +45,11 @@ pub(super) struct Round {
     awaited: BTreeSet<Origin>,
     /// The names of all members that the peers have listed in their replies.
     named: BTreeSet<String>,
-    /// True if this node or a peer that has replied has a complete copy of the ledger.
+    /// True if this node, or a peer that has replied, has a complete copy of the store's leases of failed
+    /// nodes and edge sites.
     has_ledger: bool,
-    /// True if the poll covered all limits of the round, and not only the recalled ones.
+    /// True if the poll asked the peers about all limits of the round, and not only about those whose unused
+    /// leases this node wants back.
     is_verified: bool,
     counters: Vec<Arc<str>>,
     /// The claims of other processes that the store call reports; `None` until the call is sent.
@@ -187,8 +189,8 @@ impl Leases {
             round.awaited.remove(&from);
             round.named.extend(members);
             round.has_ledger |= ledger.is_complete;
-            // Without sites, a peer's complete ledger has nothing more to copy, so this node's is complete
-            // too.
+            // If there are no edge sites, a peer's complete ledger has no site totals to copy, so this node's
+            // ledger counts as complete too.
             self.ledger.is_complete |=
                 round.route == Route::Peers && ledger.is_complete && !ledger.has_sites;
             self.ledger.merge(ledger.site_totals, now.mono);
@@ -275,8 +277,8 @@ impl Leases {
                 "the store was restarted or replaced: leases are checked with all nodes"
             );
             self.known.mark_unstored();
-            // This may be the reply to a probe. Abandon a running round too, because it polled before the
-            // restore.
+            // The reply may belong to a probe and not to a round. Abandon a running round in that case too,
+            // because it polled the peers before the store was replaced.
             let round = round.or_else(|| self.round.take());
             return round.into_iter().for_each(|round| self.abandon(round, now));
         }

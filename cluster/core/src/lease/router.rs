@@ -17,7 +17,8 @@ const ROUTE_TIMEOUT: Duration = Duration::from_millis(400);
 /// How often a node without the store tries to reach it, directly and through one peer.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 
-/// The other nodes, as membership sees them.
+/// What the leases need to know about the nodes of the cluster, taken from the member list and the
+/// heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fleet {
     /// The processes that can be polled, with the names of their nodes.

@@ -77,7 +77,8 @@ impl Leases {
         else {
             return request.decide(usage, claims);
         };
-        // The ledger's total already includes each site's usage, so combine the sites under its holder.
+        // The claim for all sites already includes each site's usage, so move that usage to the holder of
+        // this claim.
         let of_sites = usage.extract_if(.., |holder, _| holder.boot == SITE_BOOT);
         let used = sum(of_sites.map(|(_, amount)| amount));
         usage.insert(sites.holder, used);

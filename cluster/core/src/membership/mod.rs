@@ -255,8 +255,8 @@ impl Membership {
         self.duplicate_detector.known()
     }
 
-    /// Lifeguard's local health: 0 if this node is on time. It grows by one, up to 8, each time the
-    /// node is late and falls by one after every 10 s on time.
+    /// Returns this node's health score, as in the Lifeguard extension of SWIM gossip: 0 if its timers run on
+    /// time. It grows by one, up to 8, each time the node is late, and falls by one after every 10 s on time.
     #[cfg(test)]
     pub(crate) fn local_health(&self) -> u32 {
         self.swim.health()

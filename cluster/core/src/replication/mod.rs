@@ -27,8 +27,8 @@ use crate::origin::Origin;
 /// Most unacknowledged batches of one origin.
 const MAX_UNACKNOWLEDGED_BATCHES: usize = 8;
 
-/// The most batches per call that advance no version. They are never acknowledged, so
-/// [`MAX_UNACKNOWLEDGED_BATCHES`] does not bound them.
+/// The most batches that advance no version which one call of `pump` sends per origin. They are never
+/// acknowledged, so [`MAX_UNACKNOWLEDGED_BATCHES`] does not bound them.
 const UNCLAIMED_BATCHES: usize = 1;
 
 /// The most origins whose cells are relayed over one link.
@@ -180,7 +180,7 @@ impl LinkSync {
         }
     }
 
-    /// Removes what this link remembers of folded processes.
+    /// Forgets which versions have arrived from ended processes whose usage is now folded into totals.
     pub(crate) fn forget(&mut self, folded: &Folded) {
         self.chained.retain(|origin, _| !folded.contains(*origin));
     }
@@ -189,7 +189,7 @@ impl LinkSync {
         origin.node == self.me.node && origin != self.me
     }
 
-    /// Returns the batches to send now. This node's own come last.
+    /// Returns the batches of cells to send now. Those with this node's own cells come last.
     pub(crate) fn pump(
         &mut self,
         store: &CellStore,

@@ -16,7 +16,8 @@ pub(super) struct SendProgress {
     acked: u64,
     /// The version that the peer reaches once all sent batches have arrived.
     claimed: u64,
-    /// The version of the last cell sent. Ahead of `claimed` until the head is reached.
+    /// The version of the last cell sent. It can be ahead of `claimed` until the origin's newest version is
+    /// sent.
     cursor: u64,
     /// For each unacknowledged batch: the version that it reaches, and when it was sent.
     unacked_batches: VecDeque<(u64, Duration)>,
@@ -110,8 +111,8 @@ impl SendProgress {
         })
     }
 
-    /// Returns the next batch. It reaches the head version only once all newer cells were sent, because a
-    /// cell with a version beyond the head may have replaced one below it.
+    /// Returns the next batch. Its `to` reaches `head`, the version up to which this node has all cells, only
+    /// once all newer cells were sent. A cell with a version beyond `head` may have replaced one below it.
     pub(super) fn next(&mut self, cells: &OriginCells, most: usize) -> NextBatch {
         let head = cells.seen();
         let from = self.claimed;

@@ -12,12 +12,12 @@ use super::{REFRESH_MAX, SiteLeases, allowance_id};
 use crate::time::Now;
 use crate::wait_list::NOBODY;
 
-/// Most claims that the hub accepts in one call.
+/// The most claims (requests for a lease) that the hub accepts from an edge site in one call.
 pub const CLAIMS_MAX: usize = 200;
 /// The most claims that a site sends in one call. That takes half a second at 64 kbit/s, and holds the
 /// store's locks only briefly.
 pub const CLAIMS_PER_ROUND: usize = 64;
-/// The most non-urgent claims that are added to a round for which requests are waiting.
+/// The most claims that no request waits for which are added to a call to the hub while requests are waiting.
 const EXTRA_CLAIMS: usize = 4;
 /// The shortest interval between two checks of the leases that no request waits for.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -37,8 +37,9 @@ impl SiteLeases {
         self.next_schedule = Duration::ZERO;
     }
 
-    /// Handles the hub's recall of a budget that another holder needs. A recall of the site's allowance means
-    /// that another installation has come or gone, which changes all shares.
+    /// Handles the hub's request to give back the unused lease of a budget that another holder needs. If it
+    /// names the site's offline allowance, another installation (disk) of the site has come or gone. That
+    /// changes all shares, so all leases are claimed again.
     pub fn recall(&mut self, counter: &str, now: Now) {
         let Ok(id) = counter.parse::<CounterId>() else {
             return;
@@ -167,7 +168,8 @@ impl SiteLeases {
 }
 
 fn allowance_grant(claim: &wire::Claim, mut grant: wire::Grant) -> wire::Grant {
-    // The allowance does not restrict the requests that have waited for the hub.
+    // The offline allowance limits only what the site spends without the hub. So the grant always covers the
+    // requests that have waited for the hub's response.
     grant.amount = grant.amount.max(claim.needed);
     grant
 }

@@ -49,7 +49,8 @@ impl SiteLimits {
         self.policy.limit(id, now.wall).filter(is_leased)
     }
 
-    /// Brings a lease up to date with its budget and the time.
+    /// Updates a lease with the amount that its budget has in `period`, and marks it to be claimed again if
+    /// that amount has changed.
     pub(super) fn apply(
         &self,
         budget: Option<&Limit>,
@@ -125,7 +126,8 @@ impl SiteLeases {
         let mut open: Vec<_> = counters.into_iter().map(periods).collect();
         let mut missing = 0;
         for ahead in 0..PERIODS_MAX {
-            // The current period gets the larger bound, because its grant shows whether a budget is idle.
+            // The current period is leased even beyond `most`, up to `LEASES_MAX`, because its grant shows
+            // whether a budget is idle.
             let most = if ahead == 0 { LEASES_MAX } else { most };
             open.retain_mut(|(periods, counter)| {
                 let Some(period) = periods.next() else {

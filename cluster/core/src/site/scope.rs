@@ -9,7 +9,7 @@ use proto::site as wire;
 use super::SITE_BOOT;
 use crate::origin::{NodeKey, Origin};
 
-/// One site, as the hub knows it.
+/// An edge site as the hub knows it: its settings, and the teams and providers that it may serve.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct SiteScope {
     pub terms: wire::Terms,

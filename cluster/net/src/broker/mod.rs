@@ -27,7 +27,8 @@ use crate::transport::broker_network::{MESSAGE_BYTES, PING};
 use crate::transport::connection_limiter::ConnectionLimiter;
 use crate::transport::network::{Connection, ServedConnection};
 
-/// The maximum number of HTTP/2 streams of one node: one for its attachment, and a few for each peer.
+/// The maximum number of HTTP/2 streams of one node: one that keeps it attached to the broker, and a few for
+/// each peer.
 const STREAMS: u32 = 4_096;
 
 /// The HTTP/2 flow control window of a stream, in bytes. Data that a slow node does not read stays
@@ -42,7 +43,7 @@ const ROSTER: Duration = Duration::from_secs(10);
 const HANDSHAKE: Duration = Duration::from_secs(5);
 const HANDSHAKES: usize = 1_024;
 
-/// Settings of a broker.
+/// The settings of a broker, which relays traffic between nodes that cannot accept connections.
 #[derive(Clone)]
 pub struct BrokerConfig {
     pub listen: SocketAddr,

@@ -554,7 +554,7 @@ impl EventLoop {
     }
 }
 
-/// Returns true for frequent frames that change little in the view.
+/// Returns true for frequent frames that change too little to publish a new `ClusterView` early.
 fn is_quiet(frame: &Frame) -> bool {
     matches!(
         frame,

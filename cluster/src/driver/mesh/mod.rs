@@ -184,7 +184,7 @@ impl Mesh {
         Box::pin(event_loop.run(sources, stopped)).await
     }
 
-    /// The function that ends the process if the mesh ends without leaving the cluster.
+    /// Returns the function that ends the process if the cluster driver stops without leaving the cluster.
     pub(super) fn fatal(&self) -> fn(&str) {
         self.parts.config.fatal
     }

@@ -16,7 +16,8 @@ use std::time::Duration;
 use cluster_core::config::ClusterConfig;
 use cluster_net::transport::network::Found;
 
-/// How long a registry may take to list a new node.
+/// How long discovery may return no node of this cluster before that is reported. A service registry needs
+/// some time to list a new node.
 const LISTING_DELAY: Duration = Duration::from_secs(15);
 
 /// The configured `peers`, their addresses, and those of the discovered nodes.
@@ -81,8 +82,8 @@ impl OwnAddresses {
 }
 
 impl Seeds {
-    /// With discovery, a node that is no longer found counts for `forget_after`. Without it, nodes
-    /// count until the process ends.
+    /// Creates the seeds from the configured peers. With discovery, a node that is no longer found still
+    /// counts towards the cluster's size for `forget_after`. Without it, nodes count until the process ends.
     pub(super) fn new(config: &ClusterConfig, own: OwnAddresses) -> Self {
         let discovers = config.discovers();
         Self {
@@ -140,7 +141,8 @@ impl Seeds {
             .clone()
             .filter(|it| it.is_ipv4() == self.own.advertised.is_ipv4())
             .count();
-        // This node does not recognize its own address in the other family.
+        // With both IPv4 and IPv6, this node does not recognize its own address in the family that it does
+        // not advertise. So if it is listed, one address of that family is taken to be its own.
         let is_listed = self
             .discovered
             .iter()

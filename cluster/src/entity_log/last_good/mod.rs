@@ -35,7 +35,8 @@ const LINE_BYTES: u64 = 64 * 1024 * 1024;
 /// Number of lines below which the file is not compacted.
 const SMALL: u64 = 1_024;
 
-/// The last-good file of one `data_dir`. Its methods block on the disk.
+/// The file in `data_dir` that keeps the entities as last read from the store, for a start without the store.
+/// Its methods block on the disk.
 #[derive(Debug)]
 pub(crate) struct LastGoodFile {
     folder: PathBuf,

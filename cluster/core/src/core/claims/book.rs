@@ -33,7 +33,8 @@ pub(super) struct ClaimBook {
     clock: u64,
     /// The open claims of all nodes, ordered by stamp and then by node.
     claims: BTreeMap<(u64, NodeKey), Claim>,
-    /// Maps the stamp of each own claim to its request ID. `stamps` is the reverse map.
+    /// Maps the stamp (Lamport timestamp) of each claim of this node to its request ID. `stamps` is the
+    /// reverse map.
     requests: BTreeMap<u64, u64>,
     stamps: BTreeMap<u64, u64>,
     /// This node's undecided claims, by stamp.
@@ -51,7 +52,7 @@ struct Claim {
 #[derive(Debug)]
 struct Waiting {
     id: u64,
-    /// The request's need of each limit, in the order of `Claim::amounts`.
+    /// What the request needs of each limit, in the order of `Claim::amounts`.
     needs: Vec<ClaimNeed>,
     deadline: Duration,
 }
@@ -215,7 +216,8 @@ impl ClaimBook {
             .collect()
     }
 
-    /// Replaces the undecided claims of this node by new ones.
+    /// Replaces each undecided claim of this node by a new one for the same request, with a new stamp and
+    /// deadline.
     pub(super) fn renew(&mut self, timeout: Duration, now: Now, counters: &mut CounterSync) {
         for (stamp, Waiting { id, needs, .. }) in std::mem::take(&mut self.waiting) {
             self.remove(stamp, self.me, counters);
@@ -308,7 +310,8 @@ impl Waiting {
                 })
             })
         };
-        // The oldest claim needs no room for its worst case, because admission checks the limit again.
+        // A claim with no older ones ahead of it needs no room for the most that it may reserve, because
+        // admission checks the limit again.
         let fits = |(need, free, older): (&ClaimNeed, u64, u64)| {
             older == 0 || older.saturating_add(need.most) <= free
         };

@@ -17,7 +17,8 @@ use crate::replication::CellEncoder;
 /// delays their confirmation.
 const MAX_PUBLICATIONS: usize = 8;
 
-/// For each counter, the version and growth mark of each publication that some peer has not acknowledged.
+/// For each counter, the updates that this node has published and some peer has not acknowledged. Each has
+/// its version and a `GrowthMark`, the running total of what requests had added and released by then.
 #[derive(Debug, Default)]
 pub(super) struct Unacknowledged(BTreeMap<Slot, VecDeque<(u64, GrowthMark)>>);
 
@@ -44,7 +45,8 @@ impl CounterSync {
         self.unacknowledged.0.retain(|slot, publications| {
             let known = publications.partition_point(|(of, _)| *of <= version);
             let counter = self.counters.at(*slot).and_then(TrackedCounter::counter);
-            // Use the lowest mark: some peers may already have a later publication, whose mark can be lower.
+            // Use the lowest `GrowthMark`. Some peers may already have a later update, whose mark is lower if
+            // reservations were released.
             let marks = publications.iter().skip(known.saturating_sub(1));
             let lowest = marks.map(|(_, mark)| *mark).reduce(GrowthMark::lower);
             if let Some((counter, lowest)) = counter.zip(lowest).filter(|_| known > 0) {

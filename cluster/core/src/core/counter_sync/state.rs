@@ -21,7 +21,7 @@ use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::replication::CellEncoder;
 
-/// The most changed counters that are taken from the table in one batch.
+/// The most changed counters that are taken from the `CounterTable` in one batch.
 const COLLECT_BATCH: usize = 4_096;
 
 const MAX_COLLECTED_PER_TICK: usize = 65_536;
@@ -39,7 +39,7 @@ pub(crate) struct CounterSync {
     pub(super) table: Arc<CounterTable>,
     pub(super) store: CellStore,
     pub(super) counters: Slots<TrackedCounter>,
-    /// The processes whose cells are part of the totals.
+    /// The ended processes whose cells were replaced by one sum per counter and epoch.
     pub(super) folded: Folded,
     /// Counters that changed on this node and are not published yet.
     pub(super) dirty: BTreeSet<Slot>,
@@ -168,8 +168,8 @@ impl CounterSync {
         self.store.mark_incomplete(self.me);
     }
 
-    /// Updates the usage from which a counter's partition quota is computed. `heard` is the time since which
-    /// every member has been heard.
+    /// Updates a counter's baseline, the usage from which its quota during a partition is computed. Every
+    /// member has been heard from since the time `heard`.
     pub(crate) fn update_baseline(&mut self, slot: Slot, heard: Duration, now: Duration) {
         let Some(tracked) = self.counters.at_mut(slot) else {
             return;
@@ -306,7 +306,8 @@ impl CounterSync {
                     continue;
                 };
                 tracked.dirty = true;
-                // A counter's first change is sent at once, because it has no trigger yet.
+                // A counter's first change is sent at once, because the amount of usage that triggers an
+                // early send is not computed yet.
                 self.is_due_now |= tracked.published_at.is_none() || tracked.frees_last_slot(now);
                 self.dirty.insert(slot);
                 if tracked.limited.is_none() {
@@ -335,7 +336,8 @@ impl CounterSync {
         let Some(counter) = tracked.counter.clone() else {
             return (keys, grown);
         };
-        // Take the mark before reading the cells, so that a concurrent change is at worst published twice.
+        // Begin the publication before reading the cells, so that a concurrent change is at worst published
+        // twice.
         let mark = counter.begin_publication();
         let mut live_epochs = BTreeSet::new();
         let store = &mut self.store;

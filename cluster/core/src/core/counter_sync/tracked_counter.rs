@@ -45,7 +45,8 @@ impl TrackedCounter {
         self.counter.as_ref()
     }
 
-    /// Returns the amount of the limit, if admission has compared with one.
+    /// Returns the amount of the counter's limit; `None` if this node has not checked a request against it
+    /// yet.
     pub(crate) fn limit(&self) -> Option<u64> {
         match self.limit_state() {
             Some(state) => Some(state.limit()),
@@ -150,7 +151,8 @@ impl TrackedCounter {
         self.counter.as_ref().map(|counter| counter.id())
     }
 
-    /// Returns the state of the limit that admission last compared with; `None` if there is none.
+    /// Returns the evaluation state of the counter's limit, and creates it if needed. Returns `None` if this
+    /// node has not checked a request against the limit yet.
     pub(crate) fn limited(&mut self) -> Option<&mut LimitState> {
         let (limit, enforcement) = self.counter.as_ref()?.last_limit()?;
         let limited = self

@@ -63,7 +63,8 @@ struct HeartbeatEntry {
     read_at: Duration,
 }
 
-/// A process that may not be a member, and whose row is or recently was fresh.
+/// A process whose heartbeat row is or recently was fresh. It is tracked to notice if it runs without being a
+/// member.
 #[derive(Debug)]
 pub(crate) struct NonMember {
     pub(super) boot: u64,
@@ -217,7 +218,8 @@ impl HeartbeatTable {
             .is_some_and(|row| row.boot > origin.boot)
     }
 
-    /// Returns true if a process had no fresh row when the rows were last read.
+    /// Returns true if the last read of the heartbeats found no fresh row of this process. Returns false
+    /// before the first read.
     pub(crate) fn was_old(&self, origin: Origin) -> bool {
         let fresh =
             |row: &HeartbeatEntry| row.boot == origin.boot && row.age < HEARTBEAT_STALE_AFTER;

@@ -297,7 +297,7 @@ impl LeaderTasks {
         }
     }
 
-    /// Releases all terms, because this node is about to leave.
+    /// Gives up the leases of all leader tasks, because this node is about to leave.
     pub(super) fn release_terms(&mut self, local: &mut LocalNode) {
         for at in 0..self.list.len() {
             self.release_term(at, local);

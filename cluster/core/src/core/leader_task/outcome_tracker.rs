@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::message::Outcome;
 use crate::origin::NodeKey;
 
-/// Most outcomes that are kept: one per task and scope.
+/// The most results of leader tasks that are kept. There is one per task and scope (the cluster or a region).
 pub(crate) const MAX_OUTCOMES: usize = 256;
 
 /// The shortest interval between two reads of a task's term from the store, unless an outcome has a newer
@@ -16,13 +16,13 @@ pub(crate) const ASK_EVERY: Duration = Duration::from_secs(5);
 /// The name of a task, and its scope: `cluster` or a region.
 pub(crate) type Key = (String, String);
 
-/// The newest outcomes, and the terms that the store granted.
+/// The newest result of each leader task, and the fencing terms that the store has granted for the tasks.
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeTracker {
     pub(super) newest: BTreeMap<Key, Outcome>,
     /// For each task, the last term that the store is known to have granted.
     pub(super) rows: BTreeMap<Key, u64>,
-    /// Outcomes that wait for a check of their term, with their time of arrival.
+    /// Task results that wait for the store to confirm their fencing term, each with its time of arrival.
     pub(super) waiting: BTreeMap<(Key, NodeKey), (Outcome, Duration)>,
     /// Outcomes that were accepted while the store was unreachable.
     pub(super) unverified: BTreeSet<Key>,

@@ -19,7 +19,7 @@ pub(crate) struct LimitState {
     pub(super) own: Rate,
     pub(super) others: Vec<(NodeKey, Rate)>,
     pub(super) peak: Peak,
-    /// The allowance that was last set on the counter.
+    /// The quota and the other settings for admission that were last set on the counter.
     pub(super) allowance: Option<NodeAllowance>,
     pub(super) overrun: ReservationOverrun,
     pub(super) partition_overshoot: PartitionOvershoot,
@@ -58,7 +58,7 @@ impl LimitState {
         self.limit
     }
 
-    /// Returns the allowance that was last set on the counter.
+    /// Returns the quota and the other settings for admission that were last set on the counter.
     pub(crate) fn allowance(&self) -> Option<NodeAllowance> {
         self.allowance
     }
@@ -122,7 +122,8 @@ impl LimitState {
     /// Updates what unreachable nodes have used.
     pub(crate) fn update_unreachable_usage(&mut self, partition_changes: u64, sum: u64) {
         if self.unreachable_usage.update(partition_changes, sum) {
-            // The set of unreachable nodes changed, and with it the ceiling, so restart the measurement.
+            // The set of unreachable nodes has changed, and with it the total at which the limit is full. So
+            // restart the measurement of usage beyond reservations.
             self.overrun.full = None;
         }
     }

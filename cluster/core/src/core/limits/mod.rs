@@ -16,13 +16,14 @@ use crate::enforcement::{self, ClusterTiming};
 use crate::origin::NodeKey;
 use crate::view::VIEW_LIMITS;
 
-/// The most counters that one tick evaluates for the periodic round. As many changed counters come on top.
+/// The most counters that one tick evaluates in the periodic pass over all counters. It also evaluates up to
+/// this many counters that have changed.
 const PER_TICK: usize = 1_000;
 
 /// Most counters that one tick evaluates because they are nearly exhausted.
 const NEAR_PER_TICK: usize = 250;
 
-/// Interval between two rounds over all counters.
+/// The interval between two passes that evaluate the limits of all counters.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A counter is evaluated at each tick once its usage reaches this many tenths of its limit.
@@ -97,7 +98,8 @@ impl Core {
         if self.limit_evaluator.near.contains(&slot) {
             self.counter_sync.table().refresh_limit(&counter, now.wall);
         }
-        // Counters without requests on this node need a baseline too, because their quota depends on it.
+        // Counters without requests on this node need a baseline (the usage that all members have seen) too,
+        // because their quota during a partition depends on it.
         self.partition
             .update_baseline(slot, now, &mut self.counter_sync, &self.local);
         if !is_limited {
@@ -113,7 +115,8 @@ impl Core {
         let ceiling = limited.limit;
         let (here, full) = match decision.quota {
             Some(quota) => (counter.own_total(now.wall), quota),
-            // Unreachable nodes may have admitted more requests, so their usage does not count as overrun.
+            // Unreachable nodes may have admitted more requests, so their usage is left out when measuring by
+            // how much requests exceed their reservations.
             None => {
                 let theirs = limited.unreachable_usage.sum();
                 (seen.saturating_sub(theirs), ceiling.saturating_sub(theirs))

@@ -32,7 +32,7 @@ pub(crate) struct LimitEvaluator {
 /// The result of evaluating one limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LimitDecision {
-    /// Maximum of this node's own usage, if it has a quota.
+    /// The most that this node may use of the limit during a partition; `None` if only the limit applies.
     pub(super) quota: Option<u64>,
     pub(super) mode: LimitMode,
     /// The maximum overshoot; `None` if it is unknown.

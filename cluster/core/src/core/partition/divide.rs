@@ -22,7 +22,8 @@ use crate::enforcement;
 use crate::origin::NodeKey;
 
 impl Core {
-    /// Sets the default quota of limits that are not evaluated yet.
+    /// Sets the fraction of a limit that this node may use until the limit is evaluated and gets its own
+    /// quota. Also tells the counters since when this node is cut off from other nodes.
     pub(in crate::core) fn set_common_quota(&mut self, now: Now) {
         let part = if self.partition.has_quotas(&self.local) {
             self.partition.quota_part(&self.local)
@@ -106,8 +107,8 @@ impl PartitionState {
         local.config.configured_nodes.max(at_start)
     }
 
-    /// Returns this node's fraction of each limit. Each known node has one part, and the live nodes of a side
-    /// share the parts of its dead nodes.
+    /// Returns the fraction of each limit that this node may use during a partition. Each known node has one
+    /// equal part. The live nodes on one side of the partition share the parts of that side's dead nodes.
     fn quota_part(&self, local: &LocalNode) -> QuotaFraction {
         let nodes = self.quota_nodes(local);
         if self.unreachable.is_empty() {
@@ -228,8 +229,8 @@ impl PartitionState {
             .fold(0, |sum, (_, state)| sum.saturating_add(state.held))
     }
 
-    /// Updates the baseline of a counter while all members are reachable. A process that started during a
-    /// partition uses the usage that it knew at its start.
+    /// Updates a counter's baseline, the usage from which partition quotas are computed, while all members
+    /// are reachable. A process that started during a partition uses the usage that it knew at its start.
     pub(in crate::core) fn update_baseline(
         &self,
         slot: Slot,

@@ -27,12 +27,12 @@ pub(crate) struct PartitionOvershoot {
     partitioned_at: Timestamp,
     /// The further overshoot that is added to `amount` if the unreachable nodes are declared dead.
     taken: u64,
-    /// `PartitionState::deaths` at the last update.
+    /// How often nodes had been declared dead (`PartitionState::deaths`) at the last update.
     deaths: u64,
 }
 
-/// The usage by epoch that all members are known to have seen. A candidate is confirmed once every member has
-/// been heard after it was taken.
+/// The usage by epoch that all members are known to have seen. A snapshot of the usage is first a candidate.
+/// It is confirmed once every member has been heard from after it was taken.
 #[derive(Debug, Default)]
 pub(crate) struct Baseline {
     confirmed: Option<Box<[EpochUsage]>>,
@@ -70,7 +70,8 @@ impl Baseline {
         self.candidate_at.is_none_or(|at| at < heard)
     }
 
-    /// Makes the current totals the next candidate, and confirms the previous one.
+    /// Takes the current usage as the next candidate for the baseline. The previous candidate becomes the
+    /// confirmed baseline.
     pub(crate) fn note(
         &mut self,
         now: Duration,
@@ -79,7 +80,7 @@ impl Baseline {
     ) {
         let own = own.map(|(epoch, own)| (epoch, BaselineUsage { own, all: own }));
         let others = others.map(|(epoch, all)| (epoch, BaselineUsage { own: 0, all }));
-        // Every counter has a baseline, so it gets an allocation of the exact size.
+        // Allocate the exact size to save memory, because every counter has a baseline.
         let totals = Vec::from_iter(own.chain(others)).as_slice().into();
         let before = std::mem::replace(&mut self.candidate, totals);
         if self.candidate_at.replace(now).is_some() {
@@ -107,10 +108,10 @@ impl PartitionOvershoot {
         self.amount == 0 && self.taken == 0
     }
 
-    /// Updates the overshoot. During a partition, `partition` has both results of
-    /// `Quota::overshoot`. `of_dead` is what dead nodes may use, and `deaths` how often nodes were
-    /// declared dead. The usage leaves the window at `until`; `None` for requests in flight, whose
-    /// end is unknown.
+    /// Updates the overshoot. During a partition, `partition` has the results of `Quota::overshoot`: the
+    /// possible overshoot now, and the further one if the unreachable nodes are declared dead. `of_dead` is
+    /// what dead nodes may use, and `deaths` how often nodes were declared dead. The usage leaves the window
+    /// at `until`, which is `None` for requests in flight, whose end is unknown.
     pub(crate) fn update(
         &mut self,
         partition: Option<(u64, u64)>,

@@ -484,7 +484,8 @@ impl AntiEntropy {
         }
     }
 
-    /// Sends the next digests sooner, because this node or another one may lack cells.
+    /// Sends the next digests (this node's version vector) sooner, because this node or another one may lack
+    /// cells.
     pub(super) fn hurry_digests(&mut self, now: Duration) {
         self.hurried_digests = FAST_DIGEST_COUNT;
         self.next_digest = self.next_digest.min(now + FAST_DIGEST_INTERVAL);

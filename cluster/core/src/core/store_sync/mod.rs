@@ -257,15 +257,17 @@ impl StoreSync {
         }
     }
 
-    /// Queues all cells that this node writes, because an unavailable store may come back with older data.
+    /// Queues this process's cells again, and later those that it writes for dead processes, because an
+    /// unavailable store may come back with older data.
     fn write_cells_again(&mut self, now: Duration, counter_sync: &CounterSync, local: &LocalNode) {
         self.queue_cells_of(local.config.me, now, counter_sync);
         // The cells of dead processes are adopted again before the next write.
         self.adopted.clear();
     }
 
-    /// Queues this node's part of the cells that were loaded from the store or a local copy. After a restart
-    /// of the whole cluster, that applies to all cells. They have no version, so no node adopts them.
+    /// Queues the cells that were loaded from the store or a local copy, for the processes that are assigned
+    /// to this node. After a restart of the whole cluster, all cells are such loaded ones. They have no
+    /// version, so `adopt_orphaned_cells` does not pick them up.
     fn write_loaded_cells_again(
         &mut self,
         now: Duration,

@@ -27,8 +27,8 @@ use crate::origin::{NodeKey, Origin};
 /// How long a new link waits for the peer's heartbeat to appear, which normally takes one database read.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The number of missing renewals in a row after which a proven peer is refused. A restore or failover can
-/// lose one.
+/// A peer that was proven to share this database is refused once this many of its heartbeat renewals in a row
+/// are missing there. A restore or failover can lose one.
 const MAX_MISSING_RENEWALS: u8 = 3;
 
 /// The most frames that are held back per link. If more arrive, the link restarts once its peer is trusted.
@@ -47,7 +47,7 @@ pub(super) struct Trust {
 #[derive(Debug, Default)]
 struct PeerTrust {
     is_proven: bool,
-    /// Renewals in a row that the peer has announced and the database does not show.
+    /// The number of heartbeat renewals in a row that the peer has announced and the database does not show.
     missing_renewals: u8,
     /// True if the peer has announced a renewal since the last read was requested.
     has_renewed: bool,
@@ -71,7 +71,8 @@ impl Trust {
         self.peers.entry(origin).or_default().is_proven = true;
     }
 
-    /// Notes which peers' renewals the next read must show. Call this when the heartbeats are requested.
+    /// Notes which peers have announced a heartbeat renewal that the next read must show. Call this when the
+    /// heartbeats are requested.
     pub(super) fn begin_read(&mut self) {
         for peer in self.peers.values_mut() {
             peer.is_expected = std::mem::take(&mut peer.has_renewed);
@@ -106,7 +107,8 @@ impl Core {
         }
     }
 
-    /// Marks each peer as proven or refused, according to the authenticated heartbeat `rows` of one read.
+    /// Checks which peers share this node's database, from the authenticated heartbeat `rows` of one read. A
+    /// peer with a fresh row is proven to share it, and one whose announced renewals are missing is refused.
     pub(super) fn judge_peers(&mut self, rows: &[HeartbeatRow], now: Now) {
         let by_node: BTreeMap<NodeKey, &HeartbeatRow> =
             rows.iter().map(|row| (row.origin.node, row)).collect();
@@ -120,7 +122,8 @@ impl Core {
             if is_shown {
                 (peer.is_proven, peer.missing_renewals) = (true, 0);
                 self.local.members_changed |= self.local.membership.include(*origin);
-            // Before the first load, the rows may be the reply to an earlier read, so they refute nothing.
+            // Until the cells are first loaded, the rows may be the reply to an earlier read, so a missing
+            // renewal does not count against the peer.
             } else if is_expected && self.ready.has_loaded() {
                 peer.missing_renewals = peer.missing_renewals.saturating_add(1);
                 refused.extend(
@@ -174,7 +177,8 @@ impl Core {
             | Frame::Outcome(_)
             | Frame::Folded(_) => !is_trusted,
             Frame::Cells(batch) if batch.origin == TOTALS => !is_trusted,
-            // Hold back relayed cells, or a staging node's past usage would count before the node is refused.
+            // Hold back cells that the peer relays for other processes. It may use another database, as a
+            // staging node does, and their usage would count before it is refused.
             Frame::Cells(batch) if batch.origin != origin => awaits_proof,
             Frame::CaughtUp => awaits_proof,
             _ => return Some(frame),

@@ -157,8 +157,8 @@ pub(super) async fn run(
     }
 }
 
-/// Reserves receive budget for the link and exchanges hellos. Fails if the peer is not trusted or
-/// has too many links.
+/// Reserves the link's share of the memory for received frames, and exchanges hellos. Fails if the peer is
+/// not trusted or has too many links.
 async fn begin(
     links: &LinkContext,
     peer: &PeerIdentity,
