@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::api::chat;
+use crate::harness::api::{chat, now_ms};
 use crate::harness::conf::{ADMIN, KEY, OTHER_KEY, key, model};
 use crate::harness::store::Store;
 use crate::harness::upstream::chat_completion;
@@ -235,9 +235,11 @@ fn charts_use_utc_days_only_if_local_days_have_too_many_records() {
     let node = Node::start(&Conf::for_upstream(upstream.address));
     assert_eq!(send(&node, KEY, "gpt-4o-mini", "hi"), 200);
     node.records_exactly(1);
+    // The range has all of today in UTC at any hour, so the daily sums that are edited below count.
+    let to = policy::Timestamp(now_ms() + 3 * 86_400_000).to_date();
     let zone = |query: &str| {
         node.shown(&format!(
-            "/api/usage/summary?every=1d&timezone=Asia/Tokyo&{query}"
+            "/api/usage/summary?every=1d&timezone=Asia/Tokyo&to={to}&{query}"
         ))["timezone"]
             .take()
     };
