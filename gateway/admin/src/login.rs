@@ -148,7 +148,7 @@ pub(crate) async fn key(
     let session = grant.session();
     let actor = session.actor(&shared, peer);
     let written = shared.change(move |entities| {
-        Ok::<_, ApiError>(crate::apply::service(entities)?.issue_personal_key(&request, &actor)?)
+        Ok::<_, ApiError>(entities.service()?.issue_personal_key(&request, &actor)?)
     });
     let written = written.await??;
     let in_force = shared.wait_applied(written.shown.revision).await;

@@ -60,8 +60,9 @@ pub(crate) async fn set(
     };
     let id = limit.clone();
     let revision = shared.change(move |entities| {
-        let stored =
-            crate::apply::service(entities)?.set_opening_balance(&id, amount, &caller.actor());
+        let stored = entities
+            .service()?
+            .set_opening_balance(&id, amount, &caller.actor());
         let (revision, charge) = stored.map_err(limits::refusal)?;
         book_opening_balance(&services, charge);
         Ok::<_, ApiError>(revision)

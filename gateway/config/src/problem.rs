@@ -4,12 +4,10 @@
 //! people. Code that reacts to a problem reads its [`Cause`], so messages can be reworded freely.
 //!
 //! For example, a rollback would remove the team `web`, which a later key uses. The key then has a
-//! problem with the cause `UnknownName([Team web])`, so the rollback keeps that team.
+//! problem with the cause `UnknownName([teams/web])`, so the rollback keeps that team.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-
-use crate::index::EntityKind;
 
 /// An error or warning about a configuration. It is shown as `file:line: path: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +46,8 @@ pub enum Cause {
 /// Identifies an entity, which need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntityRef {
-    pub kind: EntityKind,
+    /// The kind as in the paths of the admin API, such as `teams`.
+    pub kind: &'static str,
     pub name: String,
 }
 
@@ -77,26 +76,19 @@ impl Cause {
     }
 }
 
-impl EntityRef {
-    pub fn new(kind: EntityKind, name: impl Into<String>) -> Self {
-        let name = name.into();
-        Self { kind, name }
-    }
-}
-
 impl Finding {
     pub(crate) fn missing_field(name: &str) -> Self {
         Cause::MissingField(name.to_owned()).with_message(format!("`{name}` is missing"))
     }
 
-    /// Returns the finding that a field refers to an entity of this kind and name, which does not exist.
-    pub(crate) fn unknown_name(kind: EntityKind, name: &str, message: String) -> Self {
-        Cause::UnknownName(vec![EntityRef::new(kind, name)]).with_message(message)
+    /// Returns the finding that a field refers to an entity that does not exist.
+    pub(crate) fn unknown_name(entity: EntityRef, message: String) -> Self {
+        Cause::UnknownName(vec![entity]).with_message(message)
     }
 
-    /// A conflict with the entity of this kind and name.
-    pub(crate) fn conflict(kind: EntityKind, name: &str, message: String) -> Self {
-        Cause::Conflict(EntityRef::new(kind, name)).with_message(message)
+    /// A conflict with another entity.
+    pub(crate) fn conflict(entity: EntityRef, message: String) -> Self {
+        Cause::Conflict(entity).with_message(message)
     }
 }
 

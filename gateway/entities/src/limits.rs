@@ -59,7 +59,8 @@ pub(super) fn find(live: &LiveConfig, id: &str, now: Timestamp) -> Option<Limit>
     current_limit(&live.policy, &id, now)
 }
 
-/// Returns the limit with its current generation, the number that each reset increases. `id` must have none.
+/// Returns the limit with its current generation, the number that each reset increases.
+/// `id` must be the plain id from the configuration, without a generation.
 pub fn current_limit(policy: &Snapshot, id: &CounterId, now: Timestamp) -> Option<Limit> {
     let scope = policy.scope(id.scope, &id.entity, now)?;
     let mut limits = scope.limits.iter();

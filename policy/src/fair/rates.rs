@@ -34,7 +34,7 @@ const MAX_REQUEST_ROOM: f64 = 0.25;
 /// fraction of the limit per window.
 pub(super) const PROTECTED_RATE: f64 = 0.65;
 
-/// The time over which the spare amount is handed out, in windows.
+/// The unused part of a fair limit is released to paced tenants over this fraction of its window.
 const RELEASE_TIME: f64 = 0.033;
 
 /// The capacity that stays spare under steady load, in windows of paced usage. Without it, paced tenants

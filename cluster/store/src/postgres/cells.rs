@@ -78,7 +78,8 @@ const RAISE_CELLS: &str = "
 pub(super) const SHARE_USAGE: &str = "SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 
 // Begins a transaction that holds the shared usage lock. Statements are pipelined, so if `BEGIN` fails, the
-// next one would commit alone. They therefore write nothing unless `tyr.adds_usage` is set.
+// next one would commit alone. To prevent that, this sets the variable `tyr.adds_usage` for the transaction,
+// and the following statements write nothing without it.
 pub(super) const BEGIN_USAGE: &str =
     "BEGIN; SET LOCAL tyr.adds_usage = on; SELECT pg_advisory_xact_lock_shared(8391747294018458)";
 

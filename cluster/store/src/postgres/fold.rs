@@ -129,8 +129,8 @@ pub(super) async fn extend(client: &mut Client, ended: &Folded) -> QueryResult<(
 pub(super) async fn step(client: &mut Client, ended: &Folded) -> QueryResult<bool> {
     extend(client, ended).await?;
     let transaction = client.transaction().await?;
-    // The shared lock keeps the set of folded processes from growing, so that all statements below
-    // see the same set.
+    // While the shared lock is held, no further ended process can be merged into the totals ("folded"),
+    // so all statements below agree on which processes are.
     transaction.batch_execute(SHARE_USAGE).await?;
     transaction.batch_execute(BEGIN_MOVE).await?;
     let rows = transaction.query(SELECT_COUNTERS, &[]).await?;

@@ -13,7 +13,6 @@ use axum::{Extension, Json};
 use gateway_config::live::LiveConfig;
 use gateway_config::permissions::AdminOperation::Read;
 use gateway_config::permissions::AdminResource;
-use gateway_entities::EntityService;
 use gateway_entities::SiteChange;
 use gateway_entities::apply::{
     ApplyError, ApplyOutcome, ApplyPlan, ApplyRecord, ApplyRequest, DesiredEntity, EntityChange,
@@ -26,7 +25,7 @@ use serde_json::{Value, json};
 pub(crate) use self::authority::CallerAuthority;
 use crate::auth::AdminCaller;
 use crate::budget_count::ChangedPart;
-use crate::entities::{EntityBackend, EntityKind, EntitySource, EntityView};
+use crate::entities::{EntityKind, EntitySource, EntityView};
 use crate::input::{ApiQuery, PathName, parse, parse_or_default};
 use crate::response::ApiError;
 use crate::watch::{self, PredictedRefusals, Watch};
@@ -165,7 +164,7 @@ async fn plan_of(
     let authority = CallerAuthority::for_plan(shared, caller);
     let planned = shared
         .change(move |entities| {
-            Ok::<_, ApiError>(service(entities)?.plan(proposal.borrowed(), &authority)?)
+            Ok::<_, ApiError>(entities.service()?.plan(proposal.borrowed(), &authority)?)
         })
         .await??;
     Ok(Json(effects::complete(shared, caller, planned).await?))
@@ -183,7 +182,7 @@ async fn commit(
     let (context, writer) = (shared.clone(), caller.clone());
     let mut outcome = shared
         .change(move |entities| {
-            let (service, live) = (service(entities)?, &context.state.live);
+            let (service, live) = (entities.service()?, &context.state.live);
             let before = live.load_full();
             let mut outcome =
                 service.apply(proposal.borrowed(), &authority, state.as_deref(), watch)?;
@@ -293,12 +292,6 @@ fn exported(
         }
     }
     Ok(Export { entities })
-}
-
-pub(crate) fn service(entities: &dyn EntityBackend) -> Result<&EntityService, ApiError> {
-    entities
-        .applies()
-        .ok_or_else(|| ApiError::unavailable("this node has no store for applies"))
 }
 
 fn id_of(PathName(id): PathName) -> Result<u64, ApiError> {

@@ -13,6 +13,8 @@ use gateway_entities::{
 use policy::Timestamp;
 use serde_json::Value;
 
+use crate::response::ApiError;
+
 /// The entities of the configuration file and of the store.
 pub trait EntityBackend: Send + Sync {
     /// Returns the service that changes many entities at once, if the backend has one.
@@ -112,6 +114,14 @@ pub trait EntityBackend: Send + Sync {
     -> Result<(), EntityWriteError>;
     /// Records an action on the node itself in the audit log.
     fn note(&self, action: &str, actor: &Actor) -> Result<(), EntityWriteError>;
+}
+
+impl dyn EntityBackend + '_ {
+    /// Returns the service behind this backend, for applies and other changes beyond a single entity.
+    pub(crate) fn service(&self) -> Result<&EntityService, ApiError> {
+        self.applies()
+            .ok_or_else(|| ApiError::unavailable("this node has no store for applies"))
+    }
 }
 
 impl EntityBackend for EntityService {

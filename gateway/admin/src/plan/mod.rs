@@ -183,7 +183,10 @@ fn preview(
             return Err(vec!["give either `files` or `desired`".to_owned()]);
         }
         Some(desired) => {
-            let service = apply::service(&*shared.state.entities)
+            let service = shared
+                .state
+                .entities
+                .service()
                 .map_err(|error| vec![error.into_message()])?;
             let planned = service.plan(
                 Proposal::Apply(desired),

@@ -39,7 +39,7 @@ use certificates::Certificates;
 use gateway_admin::budget_count::BudgetCounter;
 use gateway_admin::conditions::ConditionBoard;
 use gateway_config::live::LiveConfig;
-use gateway_config::{Environment, StartupConfig};
+use gateway_config::{Environment, Problem, StartupConfig};
 use gateway_entities::ClusterNotifier;
 pub(crate) use gateway_entities::audit_key;
 use gateway_entities::cluster_events::{
@@ -68,7 +68,6 @@ use tokio::sync::watch;
 use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{content_log, refusal_log, start_otlp, tool_audit};
-use crate::commands::CommandError;
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
 use crate::hot_upgrade::PredecessorUsage;
 use crate::shutdown::GracefulShutdown;
@@ -342,7 +341,7 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
         clock: clock.clone(),
         on_reload: on_reload(metrics.clone(), readiness.clone(), clock.clone()),
     });
-    let started = started.map_err(CommandError::Configuration)?;
+    let started = started.map_err(invalid_configuration)?;
     upstreams::install_proxy(started.startup.outbound_proxy.clone());
     for warning in &started.warnings {
         tracing::warn!(problem = %warning, "configuration warning");
@@ -513,7 +512,7 @@ fn start_node(
     let opened = started
         .entity_service
         .open(Arc::new(entities), loaded, fleet);
-    opened.map_err(CommandError::Configuration)?;
+    opened.map_err(invalid_configuration)?;
     started.entity_service.follow_file_keys();
     for keys in started.live.load().token_keys() {
         keys.load_last_good(&startup.data_dir);
@@ -588,6 +587,11 @@ fn on_reload(
         readiness.set_degraded(Degraded::Configuration, revision.is_err());
         metrics.reload(revision, clock.now());
     })
+}
+
+fn invalid_configuration(problems: Vec<Problem>) -> anyhow::Error {
+    let lines: Vec<String> = problems.iter().map(Problem::to_string).collect();
+    anyhow::anyhow!("the configuration is invalid:\n{}", lines.join("\n"))
 }
 
 fn upgrade_socket(startup: &StartupConfig) -> PathBuf {

@@ -67,7 +67,7 @@ impl Limits {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GlobalLimits {
-    /// Always `all`.
+    /// Always `all`, because there is only one such entity.
     #[schemars(extend("const" = GlobalLimits::NAME))]
     pub name: String,
     /// Limits on requests, tokens or concurrency.
@@ -105,7 +105,7 @@ impl From<GlobalLimits> for Limits {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndUsers {
-    /// Always `all`.
+    /// Always `all`, because there is only one such entity.
     #[schemars(extend("const" = GlobalLimits::NAME))]
     pub name: String,
     #[serde(flatten)]

@@ -15,7 +15,7 @@ use self::RebuildScope::{Base, Key, Limit, Nothing, Person, Refusal};
 use crate::entity_kinds;
 use crate::file::{self, ConfigFile};
 use crate::permissions::AdminResource;
-use crate::problem::FieldPath;
+use crate::problem::{EntityRef, FieldPath};
 
 /// The characters that join two fields into an entity's name, as in `provider/name` and `name@version`.
 const SEPARATORS: [char; 2] = ['/', '@'];
@@ -250,6 +250,14 @@ impl EntityKind {
     /// Returns the name of this kind for messages, such as "virtual key".
     pub fn words(self) -> &'static str {
         self.descriptor().words
+    }
+
+    /// Identifies the entity of this kind and name in the cause of a problem.
+    pub(crate) fn named(self, name: &str) -> EntityRef {
+        EntityRef {
+            kind: self.path(),
+            name: name.to_owned(),
+        }
     }
 
     /// Returns the resource that a caller needs permission on to access entities of this kind.

@@ -48,7 +48,7 @@ pub(super) fn admin(
             let message = format!("has the same value as admin token '{}'", twin.name);
             checks.problem(
                 &at.key(field),
-                Finding::conflict(EntityKind::AdminToken, &twin.name, message),
+                Finding::conflict(EntityKind::AdminToken.named(&twin.name), message),
             );
         }
         if let Some(Err(error)) = entry.owner.as_deref().map(AdminTokenEntry::check_owner) {

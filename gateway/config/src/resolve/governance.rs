@@ -134,7 +134,7 @@ fn models(
         {
             let finding = if names.has_alias(&model.name) {
                 let message = format!("'{}' is an alias: limit its models instead", model.name);
-                Finding::conflict(EntityKind::Model, &model.name, message)
+                Finding::conflict(EntityKind::Model.named(&model.name), message)
             } else {
                 unknown(EntityKind::Model, &model.name, names.bare_names())
             };

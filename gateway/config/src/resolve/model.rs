@@ -63,7 +63,7 @@ pub(super) fn models(
             let message = format!("'{}' is also the full name of another model", entry.name);
             checks.problem(
                 &at.key("name"),
-                Finding::conflict(EntityKind::Model, &entry.name, message),
+                Finding::conflict(EntityKind::Model.named(&entry.name), message),
             );
         }
         let limits = LimitFields(&entry.rate_limits, &entry.budgets);
@@ -185,7 +185,7 @@ pub(super) fn aliases(
             let message = format!("'{}' is also the name of a model", entry.name);
             checks.problem(
                 &at.key("name"),
-                Finding::conflict(EntityKind::Model, &entry.name, message),
+                Finding::conflict(EntityKind::Model.named(&entry.name), message),
             );
         }
         let mut ids = Vec::with_capacity(choices.len());
@@ -230,7 +230,7 @@ pub(super) fn choose(names: &EntityNames, choice: &str) -> Result<ModelId, Findi
     }
     if names.has_alias(choice) {
         let message = format!("'{choice}' is an alias: name a model as `provider/model`");
-        return Err(Finding::conflict(EntityKind::Model, choice, message));
+        return Err(Finding::conflict(EntityKind::Model.named(choice), message));
     }
     match choice.split_once('/') {
         None => Err(format!("'{choice}' has no provider: name a model as `provider/model`").into()),

@@ -165,8 +165,10 @@ fn deployment(
             let versions: Vec<String> = known.keys().map(u32::to_string).collect();
             let versions = versions.join(", ");
             let message = format!("prompt '{name}' has no version {version}, only {versions}");
-            let finding =
-                Finding::unknown_name(EntityKind::Prompt, &format!("{name}@{version}"), message);
+            let finding = Finding::unknown_name(
+                EntityKind::Prompt.named(&format!("{name}@{version}")),
+                message,
+            );
             checks.missing(&at, &version.to_string(), finding);
         }
         if weights.insert(version, deployed.weight).is_some() {

@@ -139,7 +139,7 @@ impl RemovedNames {
     fn named_by(&self, key: &policy::VirtualKey) -> Option<(&'static str, Finding)> {
         let lost = |pointer, kind: EntityKind, name: &str| {
             let message = format!("would lose its {} '{name}'", kind.words());
-            Some((pointer, Finding::unknown_name(kind, name, message)))
+            Some((pointer, Finding::unknown_name(kind.named(name), message)))
         };
         if let Some(team) = key.team.as_ref().filter(|team| self.teams.contains(*team)) {
             return lost("/team", EntityKind::Team, team);

@@ -183,7 +183,7 @@ fn target(checks: &mut Checks<'_>, names: &EntityNames, at: &FieldPath, target: 
     {
         let what = format!("key of provider '{provider}' called");
         let message = no_such(&what, key, names.credentials_of(provider));
-        let finding = Finding::unknown_name(EntityKind::Provider, provider, message);
+        let finding = Finding::unknown_name(EntityKind::Provider.named(provider), message);
         checks.missing(&at.key("key"), key, finding);
     }
 }

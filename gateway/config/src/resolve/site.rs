@@ -70,7 +70,10 @@ pub(super) fn sites(checks: &mut Checks<'_>, names: &EntityNames, file: &ConfigF
                 .filter(|twin| **twin != site.name)
             {
                 let message = format!("has the same token as site '{twin}'");
-                checks.problem(&at, Finding::conflict(EntityKind::Site, twin, message));
+                checks.problem(
+                    &at,
+                    Finding::conflict(EntityKind::Site.named(twin), message),
+                );
             }
         }
         for (hash, until) in former {

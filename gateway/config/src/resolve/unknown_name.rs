@@ -2,7 +2,7 @@
 
 use super::EntityNames;
 use crate::index::EntityKind;
-use crate::problem::{Cause, EntityRef, Finding};
+use crate::problem::{Cause, Finding};
 
 /// Returns a message such as "there is no team 'wbe', did you mean 'web'?".
 pub(super) fn no_such(
@@ -22,7 +22,7 @@ pub(super) fn unknown(
     name: &str,
     known: impl Iterator<Item = impl AsRef<str>>,
 ) -> Finding {
-    Finding::unknown_name(kind, name, no_such(kind.words(), name, known))
+    Finding::unknown_name(kind.named(name), no_such(kind.words(), name, known))
 }
 
 pub(super) fn unknown_model(names: &EntityNames, provider: &str, model: &str) -> Finding {
@@ -33,7 +33,7 @@ pub(super) fn unknown_model(names: &EntityNames, provider: &str, model: &str) ->
 /// A model is defined either by its own entry or by the list of its provider, so the cause names both.
 pub(super) fn model_cause(provider: &str, model: &str) -> Cause {
     Cause::UnknownName(vec![
-        EntityRef::new(EntityKind::Model, format!("{provider}/{model}")),
-        EntityRef::new(EntityKind::Provider, provider),
+        EntityKind::Model.named(&format!("{provider}/{model}")),
+        EntityKind::Provider.named(provider),
     ])
 }

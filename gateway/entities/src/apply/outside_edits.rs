@@ -74,7 +74,8 @@ impl OutsideEdits<'_> {
         has_added
     }
 
-    /// Returns true if the file has adopted a deactivation. Its later removal there is then a change.
+    /// Returns true if the file has changed when or for whom the credential is valid, as by adopting a
+    /// deactivation. A later removal of that setting from the file then counts as a change.
     pub(super) fn is_deactivation_in(&self, body: &Value) -> bool {
         self.last_applied.is_some_and(|last| {
             ["active", "expires_at", "not_before"]

@@ -344,7 +344,8 @@ fn drop_failing_steps(set: &mut ChangeSet, problems: &[Problem]) -> bool {
     let referring_to = |step: &Step| {
         // A reference may use the short name of a model or prompt, without its provider or version.
         let names = [step.before.as_ref()?["name"].as_str()?, &step.name];
-        let is_step = |it: &EntityRef| it.kind == step.kind && names.contains(&it.name.as_str());
+        let is_step =
+            |it: &EntityRef| it.kind == step.kind.path() && names.contains(&it.name.as_str());
         problems
             .iter()
             .find(|problem| problem.cause.entities().iter().any(is_step))

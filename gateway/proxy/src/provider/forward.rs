@@ -71,7 +71,7 @@ async fn send(
         unchecked_body: request.unchecked_body.as_ref(),
         facts: request.facts()?,
         client_headers: &request.headers,
-        // Drop the query if the path names the model. It then has parameters such as Azure's `api-version`.
+        // A path with a model comes with a query, such as Azure's `api-version`, that is meant only for that path.
         query: query.as_deref().filter(|_| request.path_model.is_none()),
         plan: request.plan.as_ref().ok_or_else(ErrorReply::internal)?,
         held_at: request.holder.as_ref().map(|holder| holder.object.endpoint),
