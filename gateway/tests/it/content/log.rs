@@ -285,7 +285,11 @@ fn what_an_exempt_provider_or_a_trusted_tool_gets_is_masked_in_the_log() {
         assert_masked(&content["input"].to_string());
         assert_masked(&content["output"].to_string());
     }
-    assert_contains(&last_body(&tools), &[EMAIL]);
+    // Tyr reads the server's other lists in the background, so the call need not be its last request.
+    let seen = tools.seen();
+    let mut bodies = seen.iter().map(|it| String::from_utf8_lossy(&it.body));
+    let call = bodies.find(|body| body.contains("tools/call"));
+    assert_contains(&call.expect("a call"), &[EMAIL]);
 }
 
 #[test]

@@ -133,18 +133,21 @@ fn an_applied_file_has_the_planned_difference_in_the_audit_log() {
 pub fn a_replay_says_who_is_refused_and_what_it_costs(store: &dyn Store) {
     let mock = Mock::with(&["--directives", "input=1000000 output=0"]);
     let node = Node::start(&store.under(conf(&mock)));
-    for (key, model, count) in [(KEY, "gpt-4o-mini", 10), (OTHER_KEY, "claude-haiku-4-5", 2)] {
-        for _ in 0..count {
-            assert_eq!(
-                node.ask(&Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key))
-                    .status(),
-                200
-            );
-        }
+    let requests = [(KEY, "gpt-4o-mini"); 10]
+        .into_iter()
+        .chain([(OTHER_KEY, "claude-haiku-4-5"); 2]);
+    for (index, (key, model)) in requests.enumerate() {
+        let request = Ask::post("/v1/chat/completions", &chat(model, 5)).bearer(key);
+        assert_eq!(node.ask(&request).status(), 200);
+        // Records have whole milliseconds. If the next request began in the one in which this one ended, the
+        // replay would see both run at once, and report that it cannot predict the wait for the reservation.
+        let ended = crate::harness::api::now_ms();
+        eventually("its record is stored, and its time is over", || {
+            let is_over = crate::harness::api::now_ms() > ended + 2;
+            let record = node.shown("/api/usage")["data"].get(index).cloned();
+            record.filter(|_| is_over)
+        });
     }
-    eventually("all are stored", || {
-        node.shown("/api/usage")["data"].get(11).cloned()
-    });
     let limits = node.limits_at_rest();
 
     let other = key("other", OTHER_KEY, "");
