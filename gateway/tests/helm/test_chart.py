@@ -351,7 +351,7 @@ def search(kind: str, **fields: object) -> Values:
 # fmt: off
 CHANGES = [
     Change("kind", "Deployment", "HorizontalPodAutoscaler.spec.scaleTargetRef.kind", given=SCALED),
-    Change("image.digest", "sha256:" + "a" * 64, "Container.image", "tyr:0.5.0@sha256:" + "a" * 64),
+    Change("image.digest", "sha256:" + "a" * 64, "Container.image", "tyr:0.6.0@sha256:" + "a" * 64),
     Change("commonLabels", LABELS, "Pod.metadata.labels.team", "ai"),
     Change("priorityClassName", "high", "Pod.spec.priorityClassName"),
     Change("minReadySeconds", 30, "StatefulSet.spec.minReadySeconds"),
@@ -369,7 +369,7 @@ CHANGES = [
     Change("mockLlm.errorStatus", 429, f"{MOCK}.args.6", "--error-status=429", MOCKED),
     Change("mockLlm.resources", {"requests": {"cpu": "4"}}, f"{MOCK}.resources.requests.cpu", "4", MOCKED),
     Change("replicaCount", 5, "StatefulSet.spec.replicas"),
-    Change("image.repository", "registry.example/tyr", "Container.image", "registry.example/tyr:0.5.0"),
+    Change("image.repository", "registry.example/tyr", "Container.image", "registry.example/tyr:0.6.0"),
     Change("image.tag", "9.9.9", "Container.image", "tyr:9.9.9"),
     Change("image.pullPolicy", "Always", "Container.imagePullPolicy"),
     Change("imagePullSecrets", [{"name": "registry"}], "Pod.spec.imagePullSecrets"),
