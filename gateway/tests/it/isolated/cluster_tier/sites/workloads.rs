@@ -8,7 +8,7 @@ pub(super) const VALUE: &str = "sk-tyr-robot-00000000000001";
 
 /// Starts a hub that pays half at `openai`, and has the key `robot` with an identity and [`VALUE`].
 pub(super) fn start_hub(issuer: &FileIssuer) -> Hub {
-    let hub = Hub::start(1);
+    let hub = Hub::start_program(1, None);
     let node = hub.node();
     let text = std::fs::read_to_string(node.conf_path())
         .unwrap()

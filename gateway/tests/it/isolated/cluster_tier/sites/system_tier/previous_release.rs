@@ -9,7 +9,7 @@ use super::super::{BUDGET, Hub, ask, await_state, new_key, request, spend_all};
 use crate::apply_watch::{apply, value_of};
 use crate::backup;
 use crate::harness::api::ENCRYPTION;
-use crate::harness::conf::{KEY, OTHER_KEY};
+use crate::harness::conf::{DIRECTIVES, KEY, OTHER_KEY};
 use crate::harness::node::{Place, number, readiness, used};
 use crate::harness::{Conf, Node, Upstream, eventually, ports, previous_binary};
 use crate::isolated::harness::cable::State;
@@ -60,6 +60,8 @@ fn a_single_node_rolls_back_with_its_revocations_and_spend() {
     let mut conf =
         Conf::for_upstream(upstream.address).limited("budgets: [{limit_usd: 5, every: never}]");
     conf.more += ENCRYPTION;
+    // The previous release does not know this field.
+    conf.providers = conf.providers.replace(DIRECTIVES, "");
     let mut node = start_previous(&conf);
     let [kept, leaked] = ["kept", "leaked"].map(|name| backup::new_key(&node, name));
     assert_eq!(backup::status(&node, KEY), 200);
