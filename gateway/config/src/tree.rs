@@ -200,11 +200,9 @@ impl ConfigNode {
         let Some(item) = items.get(*index) else {
             return path.clone();
         };
-        let own = items[..*index]
-            .iter()
-            .filter(|other| other.file == item.file)
-            .count();
-        let start = FieldPath::root().key(section).index(own);
+        // The items of one file are adjacent. A binary search keeps a list with a problem in each item fast.
+        let first = items[..*index].partition_point(|other| other.file != item.file);
+        let start = FieldPath::root().key(section).index(index - first);
         rest.iter().fold(start, |path, step| match step {
             PathSegment::Key(name) => path.key(name),
             PathSegment::Index(index) => path.index(*index),

@@ -64,6 +64,18 @@ fn twice_names_both_places() {
 }
 
 #[test]
+fn positions_count_within_each_file() {
+    let models = |good: &str, bad: &str| {
+        let model = |name, price| format!("- {{name: {name}, provider: openai, price: {price}}}\n");
+        format!("models:\n{}{}", model(good, "free"), model(bad, "1"))
+    };
+    let (second, third) = (models("a", "b"), models("c", "d"));
+    let found = judge(&[("a.yaml", OPENAI), ("b.yaml", &second), ("c.yaml", &third)]);
+    let places = Vec::from_iter(found.lines().filter_map(|line| line.split(".price").next()));
+    assert_eq!(places, ["b.yaml:3: models[1]", "c.yaml:3: models[1]"]);
+}
+
+#[test]
 fn every_file_is_judged() {
     assert_eq!(
         judge(&[
