@@ -59,8 +59,8 @@ impl ConversationRates {
         session: Option<&HeaderValue>,
         now: Timestamp,
     ) -> Option<Conversation> {
-        let is_first_turn = is_first_turn(body, index);
         let body = index.root(body)?;
+        let is_first_turn = is_first_turn(body);
         let is_calm = |earlier: Option<u64>| earlier.is_none_or(|count| count < MAX_RATE);
         let stated = stated_hash(body, session).filter(|hash| is_calm(self.count(*hash, now)));
         let hash = stated.or_else(|| {
@@ -157,10 +157,8 @@ fn prompt_start(body: RawJson<'_>) -> Vec<&str> {
 }
 
 /// Returns true if the prompt has no earlier response.
-fn is_first_turn(body: &[u8], index: &JsonIndex) -> bool {
-    let lists = MESSAGES
-        .iter()
-        .filter_map(|name| index.root(body)?.field(name));
+fn is_first_turn(body: RawJson<'_>) -> bool {
+    let lists = MESSAGES.iter().filter_map(|name| body.field(name));
     let mut messages = lists.flat_map(|it| it.items().take(FIRST_MAX));
     messages.all(|it| {
         it.field("role")
