@@ -9,7 +9,8 @@
 
 use std::ops::Range;
 
-use wide::u8x16;
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x64};
 
 /// Its first and last byte.
 type ByteRange = [u8; 2];
@@ -143,69 +144,58 @@ fn widen(text: &[u8], range: Range<usize>, belongs: impl Fn(u8) -> bool) -> Rang
 }
 
 pub(super) fn digits(text: &[u8], from: usize) -> impl Iterator<Item = Range<usize>> {
-    runs::<1, _>(text, from, [*b"09"])
+    runs::<1>(text, from, *b"09")
 }
 
 /// The class is a little wider than the alphabet of `secret_formats.txt`.
 pub(super) fn long_words(text: &[u8], from: usize) -> impl Iterator<Item = Range<usize>> {
-    runs::<19, _>(text, from, [*b"+~"])
+    runs::<19>(text, from, *b"+~")
 }
 
 /// The runs of at least `N` bytes of a class.
-fn runs<const N: usize, const RANGES: usize>(
+fn runs<const N: usize>(
     text: &[u8],
     mut from: usize,
-    class: [ByteRange; RANGES],
+    class: ByteRange,
 ) -> impl Iterator<Item = Range<usize>> {
+    let level = Level::new();
     std::iter::from_fn(move || {
-        loop {
-            let rest = text.get(from..).filter(|rest| rest.len() >= N)?;
-            let mut bits = match rest.first_chunk() {
-                Some(block) => mask(block, class),
-                None => {
-                    let mut block = [0; BLOCK];
-                    block[..rest.len()].copy_from_slice(rest);
-                    mask(&block, class)
-                }
-            };
-            // A bit stays set if a run of `length` bytes begins there.
-            let mut length = 1;
-            while length < N {
-                let step = length.min(N - length);
-                bits &= bits >> step;
-                length += step;
-            }
-            if bits != 0 {
-                let start = from + bits.trailing_zeros() as usize;
-                from = start
-                    + N
-                    + text[start + N..]
-                        .iter()
-                        .take_while(|byte| {
-                            class
-                                .iter()
-                                .any(|[first, last]| (first..=last).contains(byte))
-                        })
-                        .count();
-                return Some(start..from);
-            }
-            from += BLOCK + 1 - N;
-        }
+        let start = dispatch!(level, simd => run_start::<N>(simd, text, from, class))?;
+        let rest = text[start + N..].iter();
+        let more = rest.take_while(|byte| (class[0]..=class[1]).contains(byte));
+        from = start + N + more.count();
+        Some(start..from)
     })
 }
 
-/// One bit for each byte of the class.
-#[inline]
-fn mask<const RANGES: usize>(block: &[u8; BLOCK], class: [ByteRange; RANGES]) -> u64 {
-    block.as_chunks().0.iter().rev().fold(0, |bits, chunk| {
-        let bytes = u8x16::from_array(*chunk);
-        let found = class.iter().fold(u8x16::ZERO, |found, &[first, last]| {
-            found
-                | bytes
-                    .max(u8x16::splat(first))
-                    .min(u8x16::splat(last))
-                    .simd_eq(bytes)
-        });
-        bits << 16 | u64::from(found.to_bitmask())
-    })
+/// Finds the next run. It must be inlined into `dispatch!` to be compiled for the processor's vectors.
+#[inline(always)]
+fn run_start<const N: usize>(
+    simd: impl Simd,
+    text: &[u8],
+    mut from: usize,
+    [first, last]: ByteRange,
+) -> Option<usize> {
+    loop {
+        let rest = text.get(from..).filter(|rest| rest.len() >= N)?;
+        let bytes = if let Some(block) = rest.first_chunk::<BLOCK>() {
+            u8x64::from_slice(simd, block)
+        } else {
+            let mut block = [0; BLOCK];
+            block[..rest.len()].copy_from_slice(rest);
+            u8x64::from_slice(simd, &block)
+        };
+        let mut bits = (bytes.simd_ge(first) & bytes.simd_le(last)).to_bitmask();
+        // A bit stays set if a run of `length` bytes begins there.
+        let mut length = 1;
+        while length < N {
+            let step = length.min(N - length);
+            bits &= bits >> step;
+            length += step;
+        }
+        if bits != 0 {
+            return Some(from + bits.trailing_zeros() as usize);
+        }
+        from += BLOCK + 1 - N;
+    }
 }

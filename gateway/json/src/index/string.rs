@@ -1,10 +1,11 @@
 //! Validates and measures a JSON string with vector instructions.
 //!
 //! Strings are nearly all of a prompt, and source code has an escape every few bytes. So 64 bytes are
-//! classified at a time, and the common escapes never leave the bit masks. The vectors are those that
-//! every processor has: SSE2 on amd64 and NEON on arm64.
+//! classified at a time, and the common escapes never leave the bit masks. The widest vectors that the
+//! processor has are selected at run time, because AVX2 takes half the time of SSE2.
 
-use wide::u8x16;
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x16, u8x64};
 
 const LANES: usize = 16;
 const BLOCK: usize = 64;
@@ -36,36 +37,47 @@ impl StringInfo {
 
 /// Reads the string that follows an opening quote; `None` if it is invalid or does not end. UTF-8 is
 /// not checked.
-#[inline]
 pub fn scan_string(rest: &[u8]) -> Option<StringInfo> {
-    // Names and types end within one vector.
-    if let Some(start) = rest.first_chunk::<LANES>() {
-        let start = u8x16::from_array(*start);
-        let stops = equals(start, b'"') | equals(start, b'\\') | is_control(start);
-        let length = stops.to_bitmask().trailing_zeros() as usize;
-        let spaces = equals(start, b' ').to_bitmask();
-        if length < LANES && rest[length] == b'"' && spaces & spaces << 1 == 0 {
-            return Some(StringInfo::plain(length));
-        }
-    } else if let Some(length) = rest
-        .iter()
-        .position(|it| matches!(it, 0..=b' ' | b'"' | b'\\'))
-        && rest[length] == b'"'
-    {
-        return Some(StringInfo::plain(length));
-    }
-    scan_blocks(rest)
+    // Most strings are names and types. The vectors that every processor has need no selection at run time.
+    let short = dispatch!(Level::baseline(), simd => short_length(simd, rest));
+    short.map_or_else(
+        || scan_long(Level::new(), rest),
+        |length| Some(StringInfo::plain(length)),
+    )
 }
 
-fn scan_blocks(rest: &[u8]) -> Option<StringInfo> {
+/// Returns the length of a string that ends within one vector, and has neither escapes nor padding.
+#[inline(always)]
+fn short_length<S: Simd>(simd: S, rest: &[u8]) -> Option<usize> {
+    let length = if let Some(start) = rest.first_chunk::<LANES>() {
+        let start = u8x16::from_slice(simd, start);
+        let stops = start.simd_eq(b'"') | start.simd_eq(b'\\') | start.simd_lt(b' ');
+        let length = stops.to_bitmask().trailing_zeros() as usize;
+        let spaces = start.simd_eq(b' ').to_bitmask();
+        (length < LANES && spaces & spaces << 1 == 0).then_some(length)?
+    } else {
+        rest.iter()
+            .position(|it| matches!(it, 0..=b' ' | b'"' | b'\\'))?
+    };
+    (rest[length] == b'"').then_some(length)
+}
+
+/// Reads a string of any length with the instruction set `level`.
+pub(super) fn scan_long(level: Level, rest: &[u8]) -> Option<StringInfo> {
+    dispatch!(level, simd => scan_blocks(simd, rest))
+}
+
+/// Must be inlined into `dispatch!`, like all it calls with vectors, to be compiled for the selected level.
+#[inline(always)]
+fn scan_blocks<S: Simd>(simd: S, rest: &[u8]) -> Option<StringInfo> {
     let mut scan = EscapeScan::default();
     // What the last byte of a block means for the first one of the next.
     let (mut first_is_escaped, mut after_space) = (0, 0);
     for start in (0..rest.len()).step_by(BLOCK) {
-        let block = Block::new(&rest[start..]);
+        let block = Block::new(simd, &rest[start..]);
         let [quotes, backslashes, spaces] = [block.find(b'"'), block.find(b'\\'), block.find(b' ')];
         let escaped = escaped_bytes(backslashes, &mut first_is_escaped);
-        let ends = (quotes & !escaped) | block.mask(is_control);
+        let ends = (quotes & !escaped) | block.controls();
         let inside = !ends & ends.wrapping_sub(1);
         let padding = spaces & (spaces << 1 | after_space) & inside;
         // Without POPCNT, counting costs more than this branch.
@@ -98,6 +110,7 @@ fn scan_blocks(rest: &[u8]) -> Option<StringInfo> {
 
 /// Marks the bytes that follow an odd number of backslashes (Langdale and Lemire, "Parsing Gigabytes of
 /// JSON per Second", section 3.1.1).
+#[inline]
 fn escaped_bytes(backslashes: u64, first_is_escaped: &mut u64) -> u64 {
     const EVEN: u64 = 0x5555_5555_5555_5555;
     let runs = backslashes & !*first_is_escaped;
@@ -121,7 +134,7 @@ struct EscapeScan {
 
 impl EscapeScan {
     /// Reads the escape whose letter is at `at`.
-    #[inline]
+    #[inline(always)]
     fn escape(&mut self, text: &[u8], at: usize) -> Option<()> {
         self.info.has_escapes |= text[at] != b'/';
         if text[at] != b'u' {
@@ -165,45 +178,33 @@ fn code_unit(text: &[u8], at: usize) -> Option<u32> {
     })
 }
 
-struct Block([u8x16; BLOCK / LANES]);
+/// 64 bytes of a string. Its methods return one bit for each byte, the first byte lowest.
+struct Block<S: Simd>(u8x64<S>);
 
-impl Block {
-    #[inline]
-    fn new(bytes: &[u8]) -> Self {
-        match bytes.as_chunks().0 {
-            [a, b, c, d, ..] => Block([*a, *b, *c, *d].map(u8x16::from_array)),
-            _ => Self::padded(bytes),
-        }
+impl<S: Simd> Block<S> {
+    #[inline(always)]
+    fn new(simd: S, bytes: &[u8]) -> Self {
+        Block(match bytes.first_chunk::<BLOCK>() {
+            Some(block) => u8x64::from_slice(simd, block),
+            None => u8x64::from_slice(simd, &padded(bytes)),
+        })
     }
 
-    /// Missing bytes are zeros, which no string may contain.
-    #[cold]
-    fn padded(bytes: &[u8]) -> Self {
-        let mut padded = [[0; LANES]; BLOCK / LANES];
-        padded.as_flattened_mut()[..bytes.len()].copy_from_slice(bytes);
-        Block(padded.map(u8x16::from_array))
-    }
-
-    #[inline]
+    #[inline(always)]
     fn find(&self, byte: u8) -> u64 {
-        let wanted = u8x16::splat(byte);
-        self.mask(|vector| vector.simd_eq(wanted))
+        self.0.simd_eq(byte).to_bitmask()
     }
 
-    /// One bit for each byte, the first byte lowest.
-    #[inline]
-    fn mask(&self, test: impl Fn(u8x16) -> u8x16) -> u64 {
-        let bits = |index: usize| u64::from(test(self.0[index]).to_bitmask()) << (index * LANES);
-        bits(0) | bits(1) | bits(2) | bits(3)
+    #[inline(always)]
+    fn controls(&self) -> u64 {
+        self.0.simd_lt(b' ').to_bitmask()
     }
 }
 
-#[inline]
-fn equals(vector: u8x16, byte: u8) -> u8x16 {
-    vector.simd_eq(u8x16::splat(byte))
-}
-
-#[inline]
-fn is_control(vector: u8x16) -> u8x16 {
-    equals(vector & u8x16::splat(0xe0), 0)
+/// Fills the last block with zeros, which no string may contain.
+#[cold]
+fn padded(bytes: &[u8]) -> [u8; BLOCK] {
+    let mut padded = [0; BLOCK];
+    padded[..bytes.len()].copy_from_slice(bytes);
+    padded
 }

@@ -200,6 +200,10 @@ proptest! {
             has_escapes: literal.replace(r"\/", "").contains('\\'),
             has_unpaired: false,
         };
-        prop_assert_eq!(scan_string((literal[1..].to_owned() + &next).as_bytes()), Some(expected));
+        let rest = literal[1..].to_owned() + &next;
+        prop_assert_eq!(scan_string(rest.as_bytes()), Some(expected));
+        // Processors without wider vectors run other instructions.
+        let baseline = string::scan_long(fearless_simd::Level::baseline(), rest.as_bytes());
+        prop_assert_eq!(baseline, Some(expected));
     }
 }
