@@ -4,6 +4,7 @@ use serde::de::IgnoredAny;
 
 use crate::ApiOperation;
 use crate::conversation::{Caller, Event, Notes, StopFilter, Target};
+use crate::meter::Events;
 use crate::translation::{self, ResponseTranslation, StreamTranslator};
 
 const CALLERS: [ApiOperation; 4] = [
@@ -40,7 +41,7 @@ pub fn translated_request(bytes: &[u8]) {
             translation::take_stop_sequences(endpoint, &mut request, target);
             translation::adapt_request(endpoint, &mut request, target, &mut notes);
             if let Ok(body) = translation::write_request(endpoint, &request, target, &mut notes) {
-                assert_json(&body);
+                assert_json(str::from_utf8(&body).expect("UTF-8"));
             }
         }
     }
@@ -48,7 +49,6 @@ pub fn translated_request(bytes: &[u8]) {
 
 /// Translates the input as a response and as a stream of each protocol.
 pub fn translated_response(bytes: &[u8]) {
-    let text = String::from_utf8_lossy(bytes);
     for (from, _) in PROVIDERS {
         for to in CALLERS {
             let translation = ResponseTranslation {
@@ -65,7 +65,7 @@ pub fn translated_response(bytes: &[u8]) {
             }
             let mut translator = StreamTranslator::new(&translation);
             let mut stream = String::new();
-            events(&text).for_each(|event| translator.push(&event, &mut stream));
+            translator.push(Events::new(bytes, true), &mut stream);
             translator.end(&mut stream);
             // As the relay does if the provider's stream was not complete.
             translator.fail("it broke off", &mut stream);

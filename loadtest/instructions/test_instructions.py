@@ -23,10 +23,10 @@ import token_issuer
 # An improvement fails too until it lowers them, or it would hide a later regression.
 # Raise them only for a change that is worth its cost.
 EXPECTED = {
-    "unary": 1_187_000,
-    "stream": 3_464_000,
-    "agent": 27_760_000,
-    "agent-translated": 48_880_000,
+    "unary": 835_000,
+    "stream": 2_283_000,
+    "agent": 4_882_000,
+    "agent-translated": 16_750_000,
 }
 TOLERANCE = 0.05
 # Fewer codegen units may save a little.

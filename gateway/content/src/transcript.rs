@@ -160,9 +160,7 @@ pub fn output(endpoint: ApiOperation, body: &Bytes) -> Vec<Message> {
 
 fn streamed(endpoint: ApiOperation, body: &Bytes) -> Vec<Value> {
     let (mut reader, mut events) = (translation::stream_reader(endpoint), Vec::new());
-    for mut event in Events::new(body, true) {
-        reader.read(&event.as_text(), &mut events);
-    }
+    reader.read_all(Events::new(body, true), &mut events);
     reader.end(&mut events);
     let mut joined: Vec<(Content, String)> = Vec::new();
     for event in events {

@@ -13,6 +13,7 @@ use std::sync::LazyLock;
 
 pub use adapt::{adapt_request, can_stream, take_stop_sequences, tool_name_rule};
 use bytes::Bytes;
+pub use checked_reader::CheckedReader;
 pub use foreign_reasoning::{without_foreign_reasoning, without_signed_reasoning};
 use memchr::memmem::Finder;
 pub use response::{ResponseTranslation, StreamTranslator};
@@ -20,8 +21,7 @@ pub use response::{ResponseTranslation, StreamTranslator};
 use crate::anthropic::messages;
 use crate::conversation::merge::{HiddenTools, ResponseMerger};
 use crate::conversation::{
-    Caller, Notes, Request, Response, Signature, StreamReader, StreamWriter, Target,
-    TranslationError, limits,
+    Caller, Notes, Request, Response, Signature, StreamWriter, Target, TranslationError, limits,
 };
 use crate::json_index::JsonIndex;
 use crate::openai::{chat, responses};
@@ -108,7 +108,7 @@ pub fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     match endpoint {
         ApiOperation::Responses => responses::write_request(request, target, notes),
         ApiOperation::Messages => messages::write_request(request, target, notes),
@@ -144,8 +144,8 @@ pub(crate) fn write_response(
 }
 
 /// Reads the stream of `endpoint`.
-pub fn stream_reader(endpoint: ApiOperation) -> Box<dyn StreamReader> {
-    Box::new(checked_reader::CheckedReader::new(
+pub fn stream_reader(endpoint: ApiOperation) -> CheckedReader {
+    CheckedReader::new(
         endpoint,
         match endpoint {
             ApiOperation::Responses => Box::<responses::Reader>::default(),
@@ -154,7 +154,7 @@ pub fn stream_reader(endpoint: ApiOperation) -> Box<dyn StreamReader> {
             ApiOperation::Converse => Box::<bedrock::Reader>::default(),
             _ => Box::<chat::Reader>::default(),
         },
-    ))
+    )
 }
 
 /// Writes a stream of `endpoint`.

@@ -16,7 +16,7 @@ pub fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     let model = Model::new(target);
     let tools = write_tools(request, &model, notes)?;
     let has_tools = tools.config.is_some();

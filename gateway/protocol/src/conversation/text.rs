@@ -97,7 +97,7 @@ impl Text {
 pub(crate) fn write_body(
     body: &impl Serialize,
     capacity: usize,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     /// Requests have no byte arrays, so those can stand for JSON that is written already. A
     /// `RawValue` would be validated again.
     struct Verbatim;
@@ -112,10 +112,10 @@ pub(crate) fn write_body(
         }
     }
 
-    let invalid = |error: &dyn fmt::Display| TranslationError::invalid("body", error.to_string());
     let mut json = serde_json::Serializer::with_formatter(Vec::with_capacity(capacity), Verbatim);
-    body.serialize(&mut json).map_err(|error| invalid(&error))?;
-    String::from_utf8(json.into_inner()).map_err(|error| invalid(&error))
+    body.serialize(&mut json)
+        .map_err(|error| TranslationError::invalid("body", error.to_string()))?;
+    Ok(json.into_inner())
 }
 
 impl Serialize for Text {
@@ -198,9 +198,9 @@ mod tests {
                 [text.is_empty(), text.is_blank(), text.starts_with("a "), text.starts_with("\"")],
                 [plain.is_empty(), plain.trim().is_empty(), plain.starts_with("a "), plain.starts_with('"')]
             );
-            prop_assert_eq!(write_body(&text, 0).unwrap(), literal);
+            prop_assert_eq!(write_body(&text, 0).unwrap(), literal.as_bytes());
             text.push_str("!");
-            prop_assert_eq!(write_body(&text, 0).unwrap(), crate::json_text(&(plain + "!")));
+            prop_assert_eq!(write_body(&text, 0).unwrap(), crate::json_text(&(plain + "!")).into_bytes());
         }
     }
 }

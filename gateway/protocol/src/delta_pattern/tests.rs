@@ -4,8 +4,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::*;
-use crate::conversation::Event;
-use crate::meter::Meter;
+use crate::meter::{Events, Meter};
 use crate::translation::stream_reader;
 
 /// In these events, `$` stands for text, `#` for a number and `~` for spaces. The first two are plain.
@@ -85,10 +84,10 @@ proptest! {
                 for (text, number) in fills {
                     let unique = if defeats_patterns { wire.len() } else { 0 };
                     let data = format!("{{\"x\":{unique},{}", &fill(template.get::<&str>(templates), text, *number)[1..]);
-                    reader.read(&Event { name: "", data: &data }, &mut events);
                     wire += &format!("data: {data}{end}");
                 }
             }
+            reader.read_all(Events::new(wire.as_bytes(), true), &mut events);
             meter.on_events(wire.into());
             // A call without an id gets a random one.
             for event in &mut events {

@@ -84,7 +84,7 @@ pub fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     let model = Capabilities::of(target.base_model);
     let (instruction, contents) = write_contents(&request.messages, model)?;
     let functions: Result<Vec<Function<'_>>, _> = request

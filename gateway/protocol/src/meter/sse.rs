@@ -246,6 +246,11 @@ impl<'a> Events<'a> {
         Self { batch, at }
     }
 
+    /// All its bytes, including those that have been read.
+    pub(crate) fn batch(&self) -> &'a [u8] {
+        self.batch
+    }
+
     /// The bytes that have not been read.
     pub fn rest(&self) -> &'a [u8] {
         &self.batch[self.at..]

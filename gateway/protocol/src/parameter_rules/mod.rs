@@ -138,16 +138,17 @@ impl<'a> Parameters<'a> {
     pub(crate) fn write(
         mut self,
         endpoint: ApiOperation,
-        mut body: String,
+        mut body: Vec<u8>,
         notes: &mut Notes,
-    ) -> String {
+    ) -> Vec<u8> {
         self.fit(endpoint);
         self.lost.iter().for_each(|name| notes.ignore(name));
         body.pop();
         for (name, value) in self.fields.iter() {
-            body.extend([",\"", name, "\":", value]);
+            body.extend(format!(",\"{name}\":{value}").bytes());
         }
-        body + "}"
+        body.push(b'}');
+        body
     }
 
     fn fit(&mut self, endpoint: ApiOperation) {

@@ -3,13 +3,13 @@
 use policy::Usage;
 
 use super::response_editor::ResponseEditor;
-use super::{read_response, stream_reader, stream_writer, write_response};
+use super::{CheckedReader, read_response, stream_reader, stream_writer, write_response};
 use crate::ApiOperation;
 use crate::conversation::call_ids::PastCalls;
 use crate::conversation::{
-    Caller, Event, Notes, Response, StopFilter, StreamError, StreamEvent, StreamReader,
-    StreamWriter,
+    Caller, Notes, Response, StopFilter, StreamError, StreamEvent, StreamWriter,
 };
+use crate::meter::Events;
 
 /// How the response to a translated request is translated back.
 #[derive(Clone, Debug)]
@@ -54,13 +54,9 @@ impl ResponseTranslation {
     }
 
     /// Translates a stream that was read to its end, into a stream or a complete response.
-    pub fn whole_stream<'a>(
-        &self,
-        events: impl Iterator<Item = Event<'a>>,
-        as_stream: bool,
-    ) -> Option<String> {
+    pub fn whole_stream(&self, events: Events<'_>, as_stream: bool) -> Option<String> {
         let (mut reader, mut read) = (stream_reader(self.from), Vec::new());
-        events.for_each(|event| reader.read(&event, &mut read));
+        reader.read_all(events, &mut read);
         reader.end(&mut read);
         let response = self.edit(read)?;
         Some(if as_stream {
@@ -90,7 +86,7 @@ impl ResponseTranslation {
 
 /// Translates a stream, event by event.
 pub struct StreamTranslator {
-    reader: Box<dyn StreamReader>,
+    reader: CheckedReader,
     writer: Box<dyn StreamWriter>,
     editor: ResponseEditor,
     /// The neutral events read from the current provider event. The buffer is reused between events.
@@ -112,20 +108,22 @@ impl StreamTranslator {
         }
     }
 
-    /// Translates an event and appends the result to `out`.
-    pub fn push(&mut self, event: &Event<'_>, out: &mut String) {
-        self.reader.read(event, &mut self.events);
-        // Fast path: nearly all events only add text, which needs no editing.
-        if let [StreamEvent::Append(text)] = &mut self.events[..]
-            && !self.has_ended
-            && self.editor.passes_unchanged(text)
-        {
-            self.writer
-                .write(StreamEvent::Append(std::mem::take(text)), out);
-            return self.events.clear();
+    /// Translates some events and appends the result to `out`.
+    pub fn push(&mut self, mut events: Events<'_>, out: &mut String) {
+        while self.reader.read_next(&mut events, &mut self.events) {
+            // Fast path: nearly all events only add text, which needs no editing.
+            if let [StreamEvent::Append(text)] = &mut self.events[..]
+                && !self.has_ended
+                && self.editor.passes_unchanged(text)
+            {
+                self.writer
+                    .write(StreamEvent::Append(std::mem::take(text)), out);
+                self.events.clear();
+            } else {
+                let events = std::mem::take(&mut self.events);
+                self.write(events, out);
+            }
         }
-        let events = std::mem::take(&mut self.events);
-        self.write(events, out);
     }
 
     /// Sets [`ResponseTranslation::estimate`], which for a stream is known only at its end.

@@ -20,6 +20,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::conversation::{Content, Event, SignatureOrigin, StopFilter, StreamEvent};
+use crate::meter::Events;
 
 const CALLERS: [ApiOperation; 4] = [
     ApiOperation::ChatCompletions,
@@ -109,8 +110,10 @@ fn sent_to_client(translation: &ResponseTranslation, sent: &Value) -> String {
     };
     let (mut translator, mut out) = (StreamTranslator::new(translation), String::new());
     for event in sent {
-        let (name, data) = (event["event"].as_str().unwrap_or_default(), &text(event));
-        translator.push(&Event { name, data }, &mut out);
+        let name = event["event"].as_str().unwrap_or_default();
+        let data = text(event).replace('\n', "\ndata: ");
+        let wire = format!("event: {name}\ndata: {data}\n\n");
+        translator.push(Events::new(wire.as_bytes(), false), &mut out);
     }
     translator.end(&mut out);
     out
@@ -137,7 +140,7 @@ fn translated(from: ApiOperation, to: ApiOperation) -> String {
     let mut request = read_request(from, body.as_bytes(), &mut notes).unwrap();
     request.stream = true;
     let written = write_request(to, &request, target(to), &mut notes).unwrap();
-    let written: Value = serde_json::from_str(&written).unwrap();
+    let written: Value = serde_json::from_slice(&written).unwrap();
     let translation = ResponseTranslation {
         from: to,
         to: from,
@@ -150,9 +153,7 @@ fn translated(from: ApiOperation, to: ApiOperation) -> String {
     let mut stream = String::new();
     let mut translator = StreamTranslator::new(&translation);
     let recorded = read(&format!("{}.sse", to.as_str()));
-    for event in events(&recorded) {
-        translator.push(&event, &mut stream);
-    }
+    translator.push(Events::new(recorded.as_bytes(), true), &mut stream);
     translator.end(&mut stream);
     assert!(translator.has_ended());
     let ignored = translation.notes.header().unwrap_or_default();

@@ -32,7 +32,10 @@ fn write_text(request: &Request, model: &str) -> Result<(String, String), Transl
         max_output_tokens: None,
     };
     let body = super::write_request(request, target, &mut notes)?;
-    Ok((body, notes.header().unwrap_or_default()))
+    Ok((
+        String::from_utf8(body).unwrap(),
+        notes.header().unwrap_or_default(),
+    ))
 }
 
 /// The same with a parsed body.

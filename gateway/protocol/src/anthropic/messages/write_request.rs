@@ -108,7 +108,7 @@ pub(crate) fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     let model = Model::for_target(target);
     let leading = request.messages.iter();
     let leading = leading.take_while(|message| message.role == Role::System);

@@ -33,7 +33,7 @@ fn write(request: &Request, model: &str) -> (Value, Option<String>) {
     };
     let mut notes = Notes::default();
     let text = write_request(request, target, &mut notes).unwrap();
-    (serde_json::from_str(&text).unwrap(), notes.header())
+    (serde_json::from_slice(&text).unwrap(), notes.header())
 }
 
 fn refusal(request: &Request, model: &str) -> String {
@@ -145,7 +145,7 @@ fn a_whole_request() {
         max_output_tokens: Some(64_000),
     };
     let mut notes = Notes::default();
-    let written = write_request(&request, target, &mut notes).unwrap();
+    let written = String::from_utf8(write_request(&request, target, &mut notes).unwrap()).unwrap();
     let expected = concat!(
         r#"{"system":[{"text":"Be brief."},{"cachePoint":{"type":"default","ttl":"1h"}}],"#,
         r#""messages":[{"role":"user","content":[{"text":"Hello"}]}],"#,

@@ -23,7 +23,7 @@ fn try_write(request: &Request, model: &str) -> Result<(String, Option<String>),
     };
     let mut notes = Notes::default();
     let body = write_request(request, target, &mut notes)?;
-    Ok((body, notes.header()))
+    Ok((String::from_utf8(body).unwrap(), notes.header()))
 }
 
 fn write(request: &Request, model: &str) -> (Value, Option<String>) {

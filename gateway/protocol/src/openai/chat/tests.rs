@@ -221,7 +221,7 @@ fn requests_are_read_back() {
     };
     let mut notes = Notes::default();
     let written = write_request(&request, target, &mut notes).unwrap();
-    let again: Request = read_request(unindexed(written.as_bytes()), &mut notes).unwrap();
+    let again: Request = read_request(unindexed(&written), &mut notes).unwrap();
     assert_eq!(notes, Notes::default());
     assert_eq!(format!("{again:#?}"), format!("{request:#?}"));
 }

@@ -105,7 +105,7 @@ pub fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     if !request.stop.is_empty() {
         return Err(StopFilter::refusal());
     }
@@ -165,7 +165,7 @@ pub fn write_chat_request(
     chat: &[u8],
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     // Request no reasoning summary: chat completions have none, and OpenAI refuses summaries to unverified
     // organizations.
     request.reasoning.is_shown = false;
@@ -174,8 +174,8 @@ pub fn write_chat_request(
     // prompt, and those are not translated.
     for name in ["prompt_cache_key", "prompt_cache_retention"] {
         if let Some(value) = json_view::field(chat, name.as_bytes()) {
-            let field = format!(r#","{name}":{}"#, String::from_utf8_lossy(value));
-            body.insert_str(body.len() - "}".len(), &field);
+            body.pop();
+            body.extend([b",\"", name.as_bytes(), b"\":", value, b"}"].concat());
             notes.unlist(name);
         }
     }

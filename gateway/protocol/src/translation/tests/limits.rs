@@ -102,7 +102,8 @@ fn references_add_one_mebibyte_to_all_tools_of_nova_together() {
         nova,
         &mut Notes::default(),
     );
-    assert_eq!(written.unwrap().matches("\"title\"").count(), 104);
+    let written = String::from_utf8(written.unwrap()).unwrap();
+    assert_eq!(written.matches("\"title\"").count(), 104);
 }
 
 #[test]

@@ -85,7 +85,7 @@ fn cached_parts(client: ApiOperation, provider: ApiOperation, body: &Value) -> V
     let mut request = read_request(client, body.to_string().as_bytes(), &mut notes).unwrap();
     adapt_request(provider, &mut request, target(provider), &mut notes);
     let written = write_request(provider, &request, target(provider), &mut notes).unwrap();
-    let written: Value = serde_json::from_str(&written).unwrap();
+    let written: Value = serde_json::from_slice(&written).unwrap();
     let head = ["tools", "toolConfig", "system", "systemInstruction"].map(|it| &written[it]);
     let lists = ["messages", "input", "contents"].map(|it| written[it].as_array());
     let mut parts = Vec::from_iter(

@@ -32,7 +32,7 @@ pub(super) fn sent(from: ApiOperation, mut body: Value, to: ApiOperation, model:
         max_output_tokens: Some(64_000),
     };
     adapt_request(to, &mut request, target, &mut notes);
-    serde_json::from_str(&write_request(to, &request, target, &mut notes).unwrap()).unwrap()
+    serde_json::from_slice(&write_request(to, &request, target, &mut notes).unwrap()).unwrap()
 }
 
 pub(super) fn say(role: &str, content: impl Into<Value>) -> Value {
@@ -281,6 +281,7 @@ fn both_apis_of_openai_get_an_effort_that_the_model_knows() {
         };
         for to in [ChatCompletions, Responses] {
             let written = write_request(to, request.as_ref().unwrap(), target, &mut notes).unwrap();
+            let written = String::from_utf8(written).unwrap();
             assert!(
                 written.contains(&format!(r#"effort":"{known}""#)),
                 "{written}"

@@ -180,8 +180,11 @@ fn write_list(
     field: &'static str,
 ) -> Result<Vec<Value>, TranslationError> {
     let written = translation::write_request(endpoint, parts, NO_TARGET, &mut Notes::default())?;
-    let written = JsonObject::parse(&written).map_err(|_| invalid(field))?;
-    serde_json::from_str(written.value(field).unwrap_or("[]")).map_err(|_| invalid(field))
+    let mut written: Value = serde_json::from_slice(&written).map_err(|_| invalid(field))?;
+    Ok(written[field]
+        .as_array_mut()
+        .map(std::mem::take)
+        .unwrap_or_default())
 }
 
 fn append(request: &mut JsonObject<'_>, field: &'static str, new: Vec<Value>) {

@@ -1,7 +1,7 @@
 //! One round: a request through the whole pipeline, and its response.
 
 use bytes::{Bytes, BytesMut};
-use gateway_protocol::conversation::{Response, StreamEvent, StreamReader};
+use gateway_protocol::conversation::{Response, StreamEvent};
 use gateway_protocol::meter::{EventTooLarge, Events, WholeEvents};
 use gateway_protocol::provider_error::ProviderErrorBody;
 use gateway_protocol::{ApiOperation, translation};
@@ -221,7 +221,7 @@ async fn open(
 
 /// Reads a stream for its calls, and passes its events to the reply.
 struct EventReader {
-    reader: Box<dyn StreamReader>,
+    reader: translation::CheckedReader,
     whole: WholeEvents,
     /// All events so far.
     events: Vec<StreamEvent>,
@@ -248,10 +248,10 @@ impl EventReader {
     fn read(&mut self, batches: impl IntoIterator<Item = Bytes>, reply: &mut Reply) {
         for batch in batches {
             let at_start = !std::mem::replace(&mut self.has_begun, true);
-            for mut event in Events::new(&batch, at_start) {
-                let event = event.as_text();
-                self.reader.read(&event, &mut self.events);
-                reply.read_event(&event);
+            let events = || Events::new(&batch, at_start);
+            self.reader.read_all(events(), &mut self.events);
+            for mut event in events() {
+                reply.read_event(&event.as_text());
             }
         }
     }

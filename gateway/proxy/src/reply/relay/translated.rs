@@ -69,9 +69,7 @@ impl EventTranslator {
             &joined[..]
         };
         let at_start = !std::mem::replace(&mut self.has_begun, true);
-        for mut event in Events::new(batch, at_start) {
-            self.stream.push(&event.as_text(), &mut out);
-        }
+        self.stream.push(Events::new(batch, at_start), &mut out);
         out.into()
     }
 
@@ -229,10 +227,7 @@ impl ResponseRelay<'_> {
             });
         let translation = estimated.as_ref().unwrap_or(translation);
         let text = match self.account.request.stream {
-            stream if events => {
-                let mut events: Vec<_> = Events::new(&document, true).collect();
-                translation.whole_stream(events.iter_mut().map(|it| it.as_text()), stream)
-            }
+            stream if events => translation.whole_stream(Events::new(&document, true), stream),
             true => translation.document_as_stream(&document),
             false => translation.document(&document),
         };

@@ -40,6 +40,7 @@ fn a_tool_loop_of_another_protocol_is_written() {
         max_output_tokens: Some(128_000),
     };
     let body = super::super::write_request(&request, target, &mut notes).unwrap();
+    let body = String::from_utf8(body).unwrap();
     let expected = concat!(
         r#"{"model":"claude-opus-5-5","max_tokens":128000,"#,
         r#""system":[{"type":"text","text":"Be brief.","cache_control":{"type":"ephemeral"}}],"#,

@@ -124,7 +124,7 @@ fn budgets_fit_into_the_maximum() {
             max_output_tokens: most,
         };
         let mut notes = Notes::default();
-        let text = write_request(&request, target, &mut notes).unwrap();
+        let text = String::from_utf8(write_request(&request, target, &mut notes).unwrap()).unwrap();
         let written: Value = serde_json::from_str(&text).unwrap();
         let thinking = &written["additionalModelRequestFields"]["thinking"];
         let budget = thinking["budget_tokens"].as_u64();

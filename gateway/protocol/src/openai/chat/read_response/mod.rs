@@ -60,7 +60,9 @@ impl StreamReader for Reader {
     fn read_repeated(&mut self, text: String, events: &mut Vec<StreamEvent>) -> bool {
         // Tool call arguments need the full parser, which finds where one call ends and the next begins.
         let is_plain = !self.parts.is_in_call();
-        events.extend(is_plain.then_some(StreamEvent::Append(text)));
+        if is_plain {
+            events.push(StreamEvent::Append(text));
+        }
         is_plain
     }
 

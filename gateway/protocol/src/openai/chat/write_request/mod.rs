@@ -58,7 +58,7 @@ pub fn write_request(
     request: &Request,
     target: Target<'_>,
     notes: &mut Notes,
-) -> Result<String, TranslationError> {
+) -> Result<Vec<u8>, TranslationError> {
     let profile = target.profile;
     let (tools, tool_choice) = tools::write(request, profile)?;
     let (response_format, instruction) = format(request, profile.takes_schemas, notes);

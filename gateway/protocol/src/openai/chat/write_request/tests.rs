@@ -19,7 +19,7 @@ fn write(request: &Request, model: &str) -> Result<(Value, String), TranslationE
     };
     let mut notes = Notes::default();
     let body = write_request(request, target, &mut notes)?;
-    let body = serde_json::from_str(&body).unwrap();
+    let body = serde_json::from_slice(&body).unwrap();
     Ok((body, notes.header().unwrap_or_default()))
 }
 

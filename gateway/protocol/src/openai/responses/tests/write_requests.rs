@@ -18,7 +18,7 @@ fn write_for(model: &str, request: &Request) -> Result<(Value, String), Translat
         max_output_tokens: Some(1_000),
     };
     let body = write_request(request, target, &mut notes)?;
-    let body = serde_json::from_str(&body).unwrap();
+    let body = serde_json::from_slice(&body).unwrap();
     Ok((body, notes.header().unwrap_or_default()))
 }
 
@@ -206,7 +206,7 @@ fn tools_and_options_are_written() {
         profile: crate::vendor::test_profile("p", "m"),
         max_output_tokens: None,
     };
-    let written = write_request(&request, target, &mut notes).unwrap();
+    let written = String::from_utf8(write_request(&request, target, &mut notes).unwrap()).unwrap();
     assert!(written.contains(r#"{"z":{},"a":{}}"#), "{written}");
 }
 
