@@ -64,7 +64,7 @@ def provider(name: str, port: int, **settings: object) -> Json:
         "base_url": f"http://127.0.0.1:{port}/v1",
         "allow_private_addresses": True,
         "keys": [{"value": CREDENTIAL}],
-        "forward_headers": ["x-mock"],
+        "forward_headers": ["x-mock", "x-request-number"],
         **settings,
     }
 
