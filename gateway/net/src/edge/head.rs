@@ -434,11 +434,15 @@ fn is_token(byte: u8) -> bool {
 }
 
 /// Returns true if the value has no control character except tab.
-fn is_value(bytes: &[u8]) -> bool {
-    // No early exit, so that the compiler can vectorize the loop.
-    !bytes.iter().fold(false, |bad, &b| {
-        bad | ((b < 0x20) & (b != b'\t')) | (b == 0x7f)
-    })
+fn is_value(mut bytes: &[u8]) -> bool {
+    // No early exit, so that the compiler can vectorize the loop. An iterator would cost debug builds several
+    // calls for each byte, which would dominate the instruction counts of requests with long tokens.
+    let mut has_control = false;
+    while let [byte, rest @ ..] = bytes {
+        has_control |= ((*byte < 0x20) & (*byte != b'\t')) | (*byte == 0x7f);
+        bytes = rest;
+    }
+    !has_control
 }
 
 /// The characters of methods and header names.
