@@ -65,6 +65,12 @@ def resources(evidence: Evidence) -> Iterator[str]:
             yield f"the nodes exceed their pools: {last:.0f} connections, at most {peak:.0f}"
 
 
+def longest_output(key: str, evidence: Evidence) -> int:
+    visits = (visit for visit in evidence.visits if visit.key == key)
+    bills = (bill for visit in visits for bill in visit.bills)
+    return max((bill.usage.output_tokens for bill in bills), default=0)
+
+
 def compare(visit: Visit, evidence: Evidence) -> str:
     """Returns `exact`, the documented reason of a difference, or `unexplained`."""
     if any(record.key != visit.key for record in visit.records):
@@ -98,7 +104,10 @@ def compare(visit: Visit, evidence: Evidence) -> str:
     if len(estimates) > len(broken) + was_cut:
         return "unexplained"
     sent = total(bill.usage for bill in broken).output_tokens
-    if total(estimates).output_tokens > sent:
+    unsent = total(estimates).output_tokens - sent
+    # A response that never arrived is charged the mean length of its key's responses.
+    is_lost = was_cut or evidence.was_killed(visit)
+    if unsent > 0 and not (is_lost and unsent <= longest_output(visit.key, evidence)):
         return "unexplained"
     if any(estimate.input_tokens > visit.sent_bytes for estimate in estimates):
         return "unexplained"

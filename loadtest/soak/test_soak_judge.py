@@ -98,6 +98,19 @@ def test_a_difference_needs_a_documented_reason(
     assert judge.compare(visit, evidence) == verdict
 
 
+@pytest.mark.parametrize(
+    ("output", "events", "verdict"),
+    [(20, [CUT], "estimated"), (21, [CUT], "unexplained"), (20, [], "unexplained")],
+)
+def test_a_lost_response_costs_no_more_than_the_longest_of_its_key(
+    output: int, events: list[Event], verdict: str
+) -> None:
+    unsent = Bill(USAGE._replace(output_tokens=0), False)
+    records = [EXACT, Record("a", Usage(10, output), True)]
+    visit = replace(VISIT, bills=[unsent, WHOLE], records=records)
+    assert judge.compare(visit, Evidence(visits=[visit], events=events)) == verdict
+
+
 def test_served_and_abandoned_requests_are_not_free() -> None:
     left = replace(VISIT, outcome="left", has_left=True, bills=[BROKEN])
     assert len(list(judge.accounts(Evidence(visits=[VISIT, left])))) == 2
