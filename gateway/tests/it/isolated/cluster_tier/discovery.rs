@@ -24,23 +24,25 @@ fn prepared(discovery: &str) -> Fleet {
     Fleet::prepare(3, plan)
 }
 
-/// Checks the cluster that nodes form, also while the registry is away, and after it has returned.
+/// Checks that a new node joins while Postgres is away, and that the cluster outlasts its registry.
 fn judge(
     name: &'static str,
     mut fleet: Fleet,
     registry: impl Fn(&Fleet) -> Option<Process>,
 ) -> (Option<Process>, Fleet) {
     let mut running = registry(&fleet);
-    for node in 0..3 {
+    for node in 0..2 {
         fleet.nodes.push(fleet.launch(node));
     }
     fleet.await_whole();
-    let key = fleet.nodes[0].call(
-        "POST",
-        "/api/virtual-keys",
-        &json!({"name": name, "providers": [{"name": "openai"}]}),
-    );
-    assert_eq!(key.json()["applied_on"], "3/3", "{}", key.text());
+    let key = fleet.nodes[0].made_key(&json!({"name": name, "providers": [{"name": "openai"}]}));
+
+    // Nodes also find each other through Postgres, so only a node that joins without it proves discovery.
+    fleet.database.server.stop();
+    fleet.nodes.push(fleet.launch(2));
+    fleet.await_whole();
+    assert_eq!(fleet.nodes[2].ask(&chat(1).bearer(&key)).status(), 200);
+    fleet.database.server.resume();
 
     // The registry is away: the members stay, and a node starts.
     if let Some(registry) = &mut running {
@@ -62,8 +64,14 @@ fn judge(
     (running, fleet)
 }
 
+#[track_caller]
+fn await_registrations(registered: impl Fn() -> usize) {
+    let all = within(WHOLE, || (registered() == 3).then_some(()));
+    assert!(all.is_some(), "{} of 3 nodes are registered", registered());
+}
+
 fn a_stopped_node_deregisters(fleet: &mut Fleet, registered: impl Fn() -> usize) {
-    assert!(within(WHOLE, || (registered() == 3).then_some(())).is_some());
+    await_registrations(&registered);
     fleet.nodes[2].process.signal("TERM");
     assert!(fleet.nodes[2].process.wait(WHOLE).is_some(), "it ends");
     assert_eq!(registered(), 2, "{}", fleet.nodes[2].process.log());
@@ -157,15 +165,17 @@ fn etcd_has_the_nodes() {
     let for_all_keys = |path| {
         let all = json!({"key": "AA==", "range_end": "AA=="});
         let ask = Ask::post(path, &all).without("authorization");
-        Connection::open(address).exchange(&ask).json()
+        Some(Connection::try_open(address).ok()?.exchange(&ask).json())
     };
     let count = || {
-        for_all_keys("/v3/kv/range")["kvs"]
-            .as_array()
-            .map_or(0, Vec::len)
+        let range = for_all_keys("/v3/kv/range").unwrap_or_default();
+        range["kvs"].as_array().map_or(0, Vec::len)
     };
+    // The cluster can be whole again before etcd has started, or before each node has registered.
+    await_registrations(count);
     // The nodes must write deleted keys again.
-    assert_eq!(for_all_keys("/v3/kv/deleterange")["deleted"], "3");
+    let deletion = for_all_keys("/v3/kv/deleterange").expect("etcd listens");
+    assert_eq!(deletion["deleted"], "3", "{deletion}");
     a_stopped_node_deregisters(&mut fleet, count);
 }
 
@@ -214,7 +224,10 @@ mod system_tier {
         });
         let address = (outside, 8500).into();
         a_stopped_node_deregisters(&mut fleet, || {
-            let services = Connection::open(address).exchange(&Ask::get("/v1/agent/services"));
+            let Ok(mut agent) = Connection::try_open(address) else {
+                return 0;
+            };
+            let services = agent.exchange(&Ask::get("/v1/agent/services"));
             services.json().as_object().map_or(0, |all| all.len())
         });
     }
