@@ -40,10 +40,10 @@ impl StringInfo {
 pub fn scan_string(rest: &[u8]) -> Option<StringInfo> {
     // Most strings are names and types. The vectors that every processor has need no selection at run time.
     let short = dispatch!(Level::baseline(), simd => short_length(simd, rest));
-    short.map_or_else(
-        || scan_long(Level::new(), rest),
-        |length| Some(StringInfo::plain(length)),
-    )
+    match short {
+        Some(length) => Some(StringInfo::plain(length)),
+        None => scan_long(Level::new(), rest),
+    }
 }
 
 /// Returns the length of a string that ends within one vector, and has neither escapes nor padding.
@@ -62,7 +62,9 @@ fn short_length<S: Simd>(simd: S, rest: &[u8]) -> Option<usize> {
     (rest[length] == b'"').then_some(length)
 }
 
-/// Reads a string of any length with the instruction set `level`.
+/// Reads a string of any length with the instruction set `level`. It is not inlined, so that short
+/// strings do not pay for saving the many registers that it needs.
+#[inline(never)]
 pub(super) fn scan_long(level: Level, rest: &[u8]) -> Option<StringInfo> {
     dispatch!(level, simd => scan_blocks(simd, rest))
 }
