@@ -105,7 +105,7 @@ impl DeltaPattern {
     pub fn read<'a>(&mut self, stream: &'a [u8]) -> Option<Delta<'a>> {
         let (mut delta, mut rest, mut compared) = (Delta::default(), stream, 0);
         for (range, gap) in &self.gaps {
-            let found = rest.strip_prefix(self.event.get(compared..range.start)?)?;
+            let found = after_prefix(rest, self.event.get(compared..range.start)?)?;
             rest = match gap {
                 Gap::Text | Gap::Obfuscation => {
                     &found[scan_string(found.strip_prefix(b"\"")?)?.length + 2..]
@@ -124,10 +124,23 @@ impl DeltaPattern {
         if view::text_len(delta.text) == 0 {
             return None;
         }
-        delta.length = stream.len() - rest.strip_prefix(&self.event[compared..])?.len();
+        delta.length = stream.len() - after_prefix(rest, &self.event[compared..])?.len();
         self.unused = 0;
         Some(delta)
     }
+}
+
+/// Like `strip_prefix`. Most parts of a pattern have only a few bytes, such as `}\n\n`, and calling
+/// `memcmp` for them would cost more than comparing them here.
+#[inline(always)]
+fn after_prefix<'a>(bytes: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    let (start, rest) = bytes.split_at_checked(prefix.len())?;
+    let is_equal = if prefix.len() <= size_of::<u64>() {
+        memchr::arch::all::is_equal(start, prefix)
+    } else {
+        start == prefix
+    };
+    is_equal.then_some(rest)
 }
 
 /// The only text of an event that has no usage.

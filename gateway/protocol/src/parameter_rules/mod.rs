@@ -249,7 +249,7 @@ pub fn splices(body: &[u8], index: &JsonIndex, fitting: Fitting<'_>) -> Splices 
     let Some(root) = has_rules.then(|| index.root(body)).flatten() else {
         return Splices::default();
     };
-    let known = |name: Cow<'_, str>| Some(FIELDS[FIELDS.binary_search(&&*name).ok()?]);
+    let known = |name: Cow<'_, str>| FIELDS.iter().copied().find(|field| **field == *name);
     let all = || {
         root.fields().map(|(name, value)| {
             (

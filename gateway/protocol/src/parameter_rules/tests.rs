@@ -36,11 +36,6 @@ fn body(fields: &str) -> String {
 }
 
 #[test]
-fn the_names_are_sorted_for_the_search() {
-    assert!(FIELDS.is_sorted());
-}
-
-#[test]
 fn what_a_vendor_refuses_is_changed() {
     #[rustfmt::skip]
     let cases = [
