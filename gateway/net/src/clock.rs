@@ -4,6 +4,7 @@
 //! clock keeps running at 90 % speed until both agree. A step back of 1 s is thus absorbed within 10 s. A
 //! step forward applies at once.
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -189,6 +190,23 @@ fn with_microseconds(since_epoch: Duration) -> String {
 /// Returns the current time on the monotonic clock, for measuring durations.
 pub fn monotonic() -> Instant {
     Instant::now()
+}
+
+/// Keeps a timer pending on this thread's runtime that expires before those of requests.
+///
+/// Tokio wakes its event loop with a system call whenever a new timer expires before all others. Each
+/// request sets one for its first checkpoint, after 0.8 s, and on a quiet thread that would be the earliest.
+pub(crate) fn keep_early_timer() {
+    thread_local! {
+        static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
+    }
+    if !IS_RUNNING.replace(true) {
+        tokio::spawn(async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+        });
+    }
 }
 
 /// Like Tokio's `timeout`, for operations that mostly finish at once: the limit is computed and the timer

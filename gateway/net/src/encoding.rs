@@ -63,7 +63,9 @@ impl Coding {
     /// The coding that a `content-encoding` value names; `None` if it is
     /// unknown or names several codings.
     pub fn parse(value: Option<&[u8]>) -> Option<Coding> {
-        let name = value.unwrap_or(b"identity").trim_ascii();
+        let Some(name) = value.map(<[u8]>::trim_ascii) else {
+            return Some(Coding::Identity);
+        };
         let known: [(&[u8], Coding); 6] = [
             (b"", Coding::Identity),
             (b"identity", Coding::Identity),

@@ -206,6 +206,7 @@ where
         stream: Stream,
         shutdown: &ShutdownWatch,
     ) -> Option<Stream> {
+        crate::clock::keep_early_timer();
         let (app, shutdown) = (Arc::clone(self), shutdown.clone());
         tokio::spawn(async move { app.connection(stream, &shutdown).await });
         None

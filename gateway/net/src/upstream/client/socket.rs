@@ -198,7 +198,11 @@ impl AsyncWrite for BufferedSocket {
                 for part in parts {
                     let room = BATCH_MAX - unsent.len();
                     // Reserve the whole buffer at once for a large part. Small requests keep a small buffer.
-                    unsent.reserve(if part.len() > BUFFER / 8 { room } else { 0 });
+                    if part.len() > BUFFER / 8 {
+                        unsent.reserve(room);
+                    } else if unsent.is_empty() {
+                        unsent.reserve(BUFFER / 4);
+                    }
                     unsent.extend_from_slice(&part[..part.len().min(room)]);
                 }
                 *written += unsent.len() - before;
