@@ -102,7 +102,7 @@ pub use rule::{RouteTarget, Rule, RuleError, RuleFailure, RuleScope, RuleSet, Ru
 pub use scope::{Customer, ModelRestriction, Scope, ScopeKind, Team, Unit};
 pub use snapshot::{BaseConfig, KeyRefusal, Pause, ReservedModels, Snapshot};
 pub use standing::Standing;
-pub use time::{Clock, ManualClock, Timestamp};
+pub use time::{Clock, ManualClock, Timestamp, push_digits};
 pub use time_zone::{TimeZone, UnknownTimeZone};
 pub use token_count::{CountedTokens, MaxTokensRule, Quota, TokenCount};
 pub use token_ratio::TokenRatio;

@@ -84,7 +84,7 @@ impl fmt::Display for Timestamp {
 }
 
 /// Appends the last `count` decimal digits of a number.
-pub(crate) fn push_digits(text: &mut String, number: u64, count: u32) {
+pub fn push_digits(text: &mut String, number: u64, count: u32) {
     if count > 1 {
         push_digits(text, number / 10, count - 1);
     }

@@ -10,18 +10,19 @@
 //! between 900 ms of generation and 40 ms of guardrails over 100 events. That makes 4 steps, and they add
 //! up to 1,242 ms.
 
-use std::fmt::{self, Write};
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use cluster_store::{Phase, TimelineStep};
 use gateway_net::clock;
 use parking_lot::Mutex;
+use policy::push_digits;
 
 /// The most attempts that get their own steps, as in a usage record. Later attempts extend the last one.
 const MAX_ATTEMPTS: usize = 16;
 
-/// The initial capacity: the number of steps of a request with one attempt and no waits.
-const USUAL_STEPS: usize = 4;
+/// The initial capacity, which has room for the steps of a request with one attempt.
+const USUAL_STEPS: usize = 8;
 
 const MILLISECOND: u64 = 1_000_000;
 
@@ -111,8 +112,11 @@ impl Timeline {
         let mut text = String::with_capacity(64);
         let mut add = |separator: &str, name: &str, time: u64| {
             let (ms, micros) = (time / MILLISECOND, time % MILLISECOND / 1_000);
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{separator}{name};dur={ms}.{micros:03}");
+            // Every response has this header, and `write!` is slow with padding.
+            text.extend([separator, name, ";dur="]);
+            push_digits(&mut text, ms, ms.max(1).ilog10() + 1);
+            text.push('.');
+            push_digits(&mut text, micros, 3);
         };
         add("", "tyr", laps.overhead);
         for &(phase, _) in &laps.steps {
