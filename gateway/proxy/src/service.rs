@@ -35,6 +35,7 @@ use crate::hooks;
 use crate::provider::forward::forward;
 use crate::reply::failure;
 use crate::state::context::RequestContext;
+use crate::state::in_place;
 use crate::state::request::ProxyRequest;
 use crate::state::request_error::Flow;
 use crate::state::services::Services;
@@ -81,9 +82,9 @@ impl ProxyHttp for Proxy {
         session: &mut Session,
         request: &mut Self::CTX,
     ) -> Result<bool> {
-        let result = AssertUnwindSafe(forward(session, request))
-            .catch_unwind()
-            .await;
+        // Boxed here, because `async_trait` would copy the large future into its own box.
+        let forwarding = in_place::pinned(|| forward(session, request));
+        let result = AssertUnwindSafe(forwarding).catch_unwind().await;
         failure::conclude(session, request, result).await?;
         match session.response_written() {
             Some(_) => Ok(false),

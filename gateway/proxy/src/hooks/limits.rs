@@ -45,9 +45,10 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
         .route
         .take()
         .ok_or_else(ErrorReply::internal)?;
-    let admitting = admit(request.ctx.call()?, &request.model, route);
+    let call = request.ctx.call()?;
     // A client that leaves gives up its place in a queue.
-    let (estimate, admitted) = until_disconnect(session, pin!(admitting)).await??;
+    let (estimate, admitted) =
+        until_disconnect(session, pin!(admit(call, &request.model, route))).await??;
     let Estimate {
         call,
         facts,

@@ -10,6 +10,7 @@ use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
 
 use crate::intake::route::RequestTarget;
+use crate::state::in_place;
 use crate::state::request::ProxyRequest;
 use crate::state::request_error::{Flow, RequestError};
 mod cache;
@@ -29,7 +30,7 @@ macro_rules! hook {
         Hook {
             applies_to: AppliesTo::$applies_to,
             // Boxed, so that a request holds memory only for the hook that is running.
-            run: |session, request| Box::pin($hook(session, request)),
+            run: |session, request| in_place::pinned(|| $hook(session, request)),
         }
     };
 }

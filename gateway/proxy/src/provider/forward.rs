@@ -13,6 +13,7 @@ use crate::reply::error_reply::ErrorReply;
 use crate::reply::relay;
 use crate::settlement::account::RequestAccount;
 use crate::state::context::RequestContext;
+use crate::state::in_place;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{Flow, RequestError, check_connected};
 
@@ -33,7 +34,7 @@ pub(crate) async fn forward(
         account.begin_copy(&model.body, &model.facts()?.index, fill);
     }
     // Boxed, so that a stream does not keep the state of the attempts.
-    let response = Box::pin(send(session, ctx, account, model)).await?;
+    let response = in_place::pinned(|| send(session, ctx, account, model)).await?;
     *model = ModelRequest::default();
     ctx.release_bytes();
     if ctx.endpoint == Some(ApiOperation::Realtime) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod context;
 pub(crate) mod held_bytes;
+pub(crate) mod in_place;
 pub(crate) mod offload;
 pub(crate) mod request;
 pub(crate) mod request_error;

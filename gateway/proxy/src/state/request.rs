@@ -17,6 +17,7 @@ use crate::routing::affinity::{self, Conversation};
 use crate::settlement::account::RequestAccount;
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::{CallContext, RequestContext};
+use crate::state::in_place;
 
 /// One request to the data port.
 pub struct ProxyRequest {
@@ -54,7 +55,7 @@ pub(crate) struct ModelRequest {
 
 impl ProxyRequest {
     pub(crate) fn new(ctx: RequestContext) -> Box<Self> {
-        Box::new(ProxyRequest {
+        in_place::boxed(|| ProxyRequest {
             ctx,
             target: RequestTarget::Unknown { nearest: None },
             model: ModelRequest::default(),

@@ -16,6 +16,7 @@ use policy::{
 use crate::provider::outcome::AttemptOutcome;
 use crate::settlement::guard::RequestGuard;
 use crate::state::context::CallContext;
+use crate::state::in_place;
 
 mod abandoned;
 mod attempts;
@@ -186,7 +187,7 @@ impl RequestAccount {
             due_at: guard.started + checkpoint::FIRST_AFTER,
             written: None,
         };
-        let mut account = Box::new(RequestAccount {
+        let mut account = in_place::boxed(|| RequestAccount {
             guard,
             request,
             served: None,
