@@ -329,6 +329,9 @@ async def websocket(client: Client) -> str:
             event: Json = {"type": ""}
             while event["type"] != "response.completed":
                 frame = await socket.receive(timeout=60)
+                # A stopping node closes idle sockets, and that can cross the next message.
+                if frame.data == aiohttp.WSCloseCode.GOING_AWAY and not event["type"]:
+                    return "closed while idle"
                 if frame.type != aiohttp.WSMsgType.TEXT:
                     raise Failed(f"the WebSocket ended: {frame}")
                 if (event := frame.json())["type"] == "error":
