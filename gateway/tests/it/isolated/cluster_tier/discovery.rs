@@ -24,7 +24,7 @@ fn prepared(discovery: &str) -> Fleet {
     Fleet::prepare(3, plan)
 }
 
-/// Checks that a new node joins while Postgres is away, and that the cluster outlasts its registry.
+/// Checks that a new node joins while Postgres is away, and that nodes stay members while the registry is down.
 fn judge(
     name: &'static str,
     mut fleet: Fleet,
@@ -43,6 +43,16 @@ fn judge(
     fleet.await_whole();
     assert_eq!(fleet.nodes[2].ask(&chat(1).bearer(&key)).status(), 200);
     fleet.database.server.resume();
+    // A change reaches all three nodes once each of them has connected to Postgres.
+    let mut replies = Vec::new();
+    let applied = within(WHOLE, || {
+        let name = format!("later-{}", replies.len());
+        let body = json!({"name": name, "providers": [{"name": "openai"}]});
+        let reply = fleet.nodes[0].call("POST", "/api/virtual-keys", &body);
+        replies.push(reply.json());
+        (reply.json()["applied_on"] == "3/3").then_some(())
+    });
+    assert!(applied.is_some(), "{:?}", replies.last());
 
     // The registry is away: the members stay, and a node starts.
     if let Some(registry) = &mut running {
