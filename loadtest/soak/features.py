@@ -16,7 +16,7 @@ import aiohttp
 from soak.configuration import Json, key_value
 from soak.deployment import Deployment, Failed
 from soak.evidence import SITE, STEADY, Visit
-from soak.judge import CUTS
+from soak.judge import CLOSED_IDLE, CUTS
 from soak.sink import NOTE
 
 CHAT = "/v1/chat/completions"
@@ -331,7 +331,7 @@ async def websocket(client: Client) -> str:
                 frame = await socket.receive(timeout=60)
                 # A stopping node closes idle sockets, and that can cross the next message.
                 if frame.data == aiohttp.WSCloseCode.GOING_AWAY and not event["type"]:
-                    return "closed while idle"
+                    return CLOSED_IDLE
                 if frame.type != aiohttp.WSMsgType.TEXT:
                     raise Failed(f"the WebSocket ended: {frame}")
                 if (event := frame.json())["type"] == "error":

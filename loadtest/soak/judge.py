@@ -23,6 +23,9 @@ GROWTH = {
 POOL = 4
 # In these faults, the provider can complete a response that never reaches Tyr.
 CUTS = ("provider_resets", "provider_silent")
+# The outcome of a WebSocket that was closed between two responses, which only these operations may cause.
+CLOSED_IDLE = "closed while idle"
+STOPS = ("node_restart", "node_upgrade", "site_restart")
 # The time in which iptables applies a cut.
 CUT_DELAY_SECONDS = 1
 
@@ -163,6 +166,11 @@ def failures(evidence: Evidence, excuses: Mapping[str, Iterable[str]]) -> Iterat
             evidence.was_killed(visit) or any(may_fail(visit, one) for one in faults)
         ):
             yield f"visit {number} ({visit.feature} at {NAMES[visit.node]}) failed: {visit.error}"
+        stops = (one for one in evidence.events if one.kind in STOPS)
+        if visit.outcome == CLOSED_IDLE and not any(
+            one.overlaps(visit) for one in stops
+        ):
+            yield f"visit {number} at {NAMES[visit.node]} lost its WebSocket although no node was stopping"
 
 
 def coverage(

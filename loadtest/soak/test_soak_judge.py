@@ -141,6 +141,20 @@ def test_a_failure_needs_a_fault_that_excuses_it() -> None:
     assert any(judge.failures(evidence, {"chat": [CUT.kind]}))
 
 
+@pytest.mark.parametrize(
+    ("event", "passes"),
+    [
+        (Event("node_restart", 0, 3), True),
+        (Event("node_restart", 3, 4), False),
+        (Event("reload", 0, 3), False),
+    ],
+)
+def test_only_a_stop_may_close_an_idle_websocket(event: Event, passes: bool) -> None:
+    closed = replace(VISIT, outcome=judge.CLOSED_IDLE)
+    evidence = Evidence(visits=[closed], events=[event])
+    assert any(judge.failures(evidence, {"chat": []})) is not passes
+
+
 def test_a_feature_must_work_in_both_halves() -> None:
     evidence, outcomes = Evidence(ended=10, visits=[VISIT]), {"chat": ["served"]}
     assert any(judge.coverage(evidence, outcomes, []))
