@@ -1,8 +1,8 @@
 //! Builds large values directly on the heap.
 //!
-//! `Box::new(value)` builds the value on the stack and then copies all of it. A future is mostly room
-//! for later states, so `Box::pin` of an 8 kB future copies 8 kB of which a few words matter. If the box
-//! is allocated first, the compiler writes only those words. Use this for boxes that every request has.
+//! `Box::new(value)` builds the value on the stack and then copies all of it. A new future holds
+//! only its arguments, but `Box::pin` copies its whole size, such as 8 kB. These functions allocate first,
+//! so the compiler writes only the initialized fields. Use them for boxes that every request has.
 
 use std::pin::Pin;
 
