@@ -152,10 +152,11 @@ def start_mock(processes: Processes, profile: str, *args: str, host: str = "127.
 def tyr_config(
         folder: str | pathlib.Path, listen: int, admin: int, upstream: int | str, limit: int, threads: int | None,
         host: str = "127.0.0.1", role: str = "viewer", store: str | None = None, more: str = "",
-        sheds_load: bool = False) -> pathlib.Path:
+        sheds_load: bool = False, models: str = "") -> pathlib.Path:
     """A node with everything on: keys, limits, budget, prices, store; far from any limit but one.
 
     A measurement saturates the node on purpose, so by default it refuses nothing for being late.
+    `models` are further lines of the list of models.
     """
     hashed = {name: hashlib.sha256(key.encode()).hexdigest() for name, key in KEYS.items()}
     text = f"""version: 1
@@ -185,7 +186,7 @@ providers:
 models:
   - {{name: claude-haiku-4-5, provider: anthropic, price: {{input: 1, output: 5}}, max_output_tokens: 64000}}
   - {{name: gpt-4o-mini, provider: openai, price: {{input: 0.15, cached_input: 0.075, output: 0.60}}, max_output_tokens: 16384}}
-customers:
+{models}customers:
   - {{name: acme, budgets: [{{limit_usd: 1000000, every: 1M}}]}}
 teams:
   - {{name: search, customer: acme, rate_limits: [{{requests: 1000000000, every: 1m}}]}}

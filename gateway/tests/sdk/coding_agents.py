@@ -80,7 +80,8 @@ wire_api = "responses"
 supports_websockets = {str(sockets).lower()}
 """
     )
-    command = [CODEX, "exec", "--json", "--ephemeral", "--skip-git-repo-check"]
+    # With `--ephemeral`, a subagent could not inherit the conversation.
+    command = [CODEX, "exec", "--json", "--skip-git-repo-check"]
     for setting in (
         "analytics.enabled=false",
         "check_for_update_on_startup=false",
