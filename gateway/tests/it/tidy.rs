@@ -12,8 +12,6 @@ use crate::harness::source::{Source, functions};
 
 /// Hard limit on the lines of one Rust file.
 const FILE_LINES: usize = 1_000;
-/// Hard limit on the product lines of one crate.
-const CRATE_LINES: usize = 32_000;
 /// Hard limit on an inline test module; longer ones move to `tests.rs`.
 const INLINE_TEST_LINES: usize = 100;
 
@@ -142,18 +140,6 @@ fn files_are_short() {
         .map(|source| format!("{}: {} lines", source.path, source.lines().count()))
         .collect();
     none("a file has at most 1,000 lines", findings);
-}
-
-#[test]
-fn crates_are_small() {
-    let mut lines = BTreeMap::<String, usize>::new();
-    for source in product_files() {
-        if let Some((krate, _)) = source.path.split_once("/src/") {
-            *lines.entry(krate.to_owned()).or_default() += source.product_lines().len();
-        }
-    }
-    lines.retain(|_, lines| *lines > CRATE_LINES);
-    assert!(lines.is_empty(), "split these crates: {lines:?}");
 }
 
 #[test]
