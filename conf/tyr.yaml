@@ -60,7 +60,7 @@ providers:
       connect: 5s                     # name, TCP and TLS
       idle: 300s                      # longest silence within the response
       # dead_connection: 30s          # a server that has lost power is noticed within this time
-      # first_byte: 60s               # until the head of a response; without it 60s for streams, 600s for others
+      # first_byte: 60s               # until the head of a response; without it 600s, or 60s for streams before a fallback
       # first_byte_unary: 600s        # the same for responses that are no streams; without it 300s before a fallback
       # total: 600s                   # the whole request; without it none for streams, 600s per choice for others
     retries: {max: 2, backoff_min: 100ms, backoff_max: 2s}   # extra attempts per choice

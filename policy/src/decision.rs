@@ -168,10 +168,8 @@ impl Rejection {
             Some(NodeRefusal::SiteOffline) => self.remaining.saturating_add(self.reserved),
             Some(_) => 0,
         };
-        self.unit.is_estimated()
-            && self.share.is_none()
-            && self.reserved > 0
-            && self.least.max(1) <= room
+        // `reserved` may be 0: the request that was in the way can end between the refusal and its reading.
+        self.unit.is_estimated() && self.share.is_none() && self.least.max(1) <= room
     }
 
     /// Returns true if the request may be admitted after a wait of at most `time`.
@@ -365,8 +363,19 @@ impl fmt::Display for Rejection {
         let left = self.limit.saturating_sub(taken);
         let noun = self.noun();
         let needed = self.needed();
-        if left == 0 {
+        if self.is_due_to_reservations() {
+            let needed = self.plain(needed);
+            write!(
+                f,
+                "running requests have reserved the rest of the {noun}, and this request needs {needed}"
+            )?;
+        } else if left == 0 && (self.used >= self.limit || !self.unit.is_estimated()) {
             write!(f, "{noun} is used up")?;
+        } else if self.unit.is_estimated() {
+            // The request would not fit even after the running ones have ended.
+            let left = self.plain(self.limit.saturating_sub(self.used));
+            let least = self.plain(self.least);
+            write!(f, "{noun} has {left} left and this request needs {least}")?;
         } else if left < needed {
             let (left, requested) = (self.plain(left), self.plain(needed));
             write!(

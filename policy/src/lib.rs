@@ -60,24 +60,25 @@ mod window;
 pub use admit::{
     AdmissionPreview, AdmissionState, Candidate, ClaimNeed, ClaimOutcome, ClaimState, LeaseDenial,
     LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck, MAX_CLAIM_WAIT, admit, admit_after,
-    check_limits, is_near_strict_limit, preview, readmit,
+    check_limits, is_near_strict_limit, preview, preview_lowered_output, readmit,
 };
 pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
 pub use backoff::Backoff;
-pub use cache_predictor::CachePredictor;
+pub use cache_predictor::{CachePredictor, PromptPrefix, SHORTEST_CACHED_PROMPT};
 pub use capability::{Capabilities, Capability};
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, GrowthMark, Lease, LimitMode,
     LimitSource, NodeAllowance, OwnCell,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
-pub use demand::{ActualUsage, Demand};
+pub use demand::{ActualUsage, Ceiling, Demand, KnownPrefix};
 pub use fair::{
     DemandReport, FairBalancer, MAX_TENANTS, QuotaLevel, QuotaLevels, QuotaSource, Tenant,
     TenantDemand, TenantShare, UnmetDemand,
 };
 pub use health::{FULL_LOAD, HealthState};
 pub use identity::{Claim, Identity, IdentityIndex};
+pub use limit::ceiling::{CEILING_PARTS, LoweredOutput};
 pub use limit::{Enforcement, Limit, LimitCounter, LimitQueue, OnTight, Override};
 pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};
 pub use model_selector::ModelSelector;

@@ -1,5 +1,6 @@
 //! One limit: an amount on a counter.
 
+pub(crate) mod ceiling;
 pub(crate) mod discount;
 
 use std::sync::{Arc, OnceLock};
@@ -38,6 +39,20 @@ pub struct LimitQueue {
     pub max: u32,
     /// How long each request may wait.
     pub timeout: Duration,
+    /// Replaces `timeout` while only the reservations of running requests are in the way.
+    pub timeout_for_reservations: Duration,
+}
+
+impl LimitQueue {
+    /// Creates a queue with the same timeout for every cause of a wait.
+    #[must_use]
+    pub const fn new(max: u32, timeout: Duration) -> Self {
+        Self {
+            max,
+            timeout,
+            timeout_for_reservations: timeout,
+        }
+    }
 }
 
 /// An amount that temporarily replaces a limit's own.

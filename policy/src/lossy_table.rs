@@ -6,12 +6,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-const SLOTS: u64 = 8_192;
-
 /// Keeps `N` numbers under a tag, which is the hash of their owner. An entry is lost when another tag takes
 /// its slot.
 #[derive(Debug)]
-pub(crate) struct LossyTable<const N: usize>(Box<[(AtomicU64, [AtomicU64; N])]>);
+pub(crate) struct LossyTable<const N: usize, const SLOTS: u64 = 8_192>(
+    Box<[(AtomicU64, [AtomicU64; N])]>,
+);
 
 /// Returns the tag under which a table keeps the numbers of `owner`.
 pub(crate) fn tag(owner: impl Hash) -> u64 {
@@ -20,14 +20,14 @@ pub(crate) fn tag(owner: impl Hash) -> u64 {
     hasher.finish()
 }
 
-impl<const N: usize> Default for LossyTable<N> {
+impl<const N: usize, const SLOTS: u64> Default for LossyTable<N, SLOTS> {
     fn default() -> Self {
         let empty = |_| (AtomicU64::new(0), [const { AtomicU64::new(0) }; N]);
         Self((0..SLOTS).map(empty).collect())
     }
 }
 
-impl<const N: usize> LossyTable<N> {
+impl<const N: usize, const SLOTS: u64> LossyTable<N, SLOTS> {
     pub(crate) fn load(&self, tag: u64) -> Option<[u64; N]> {
         let (owner, values) = &self.0[(tag % SLOTS) as usize];
         (owner.load(Relaxed) == tag).then(|| values.each_ref().map(|it| it.load(Relaxed)))

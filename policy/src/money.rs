@@ -93,6 +93,12 @@ impl fmt::Display for NanoUsd {
 }
 
 impl Tokens {
+    /// Returns `part / whole` of these tokens, and at most all of them.
+    #[must_use]
+    pub fn share(self, part: u64, whole: u64) -> Self {
+        Self(share(self.0, part, whole))
+    }
+
     /// No tokens.
     pub const ZERO: Self = Self(0);
 
@@ -161,6 +167,12 @@ fn read_exponent(text: &str) -> Result<i64, MoneyError> {
 /// A text length as a signed number; lengths never reach 2^63.
 fn length(len: usize) -> i64 {
     i64::try_from(len).unwrap_or(i64::MAX)
+}
+
+/// Returns `amount * part / whole`, and at most `amount`.
+pub(crate) fn share(amount: u64, part: u64, whole: u64) -> u64 {
+    let share = u128::from(amount) * u128::from(part.min(whole)) / u128::from(whole.max(1));
+    u64::try_from(share).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -53,6 +53,20 @@ pub struct OutputPrediction {
     pub likely: u64,
     /// The maximum of recent response lengths.
     pub longest: u64,
+    /// The number of responses that the prediction is based on.
+    pub responses: u64,
+}
+
+impl OutputPrediction {
+    /// Returns the prediction for responses that are known to have this many tokens.
+    #[must_use]
+    pub fn exactly(tokens: u64) -> Self {
+        Self {
+            likely: tokens,
+            longest: tokens,
+            responses: u64::MAX,
+        }
+    }
 }
 
 /// The output tokens of one response, or their mean over recent responses.
@@ -264,6 +278,7 @@ impl LengthHistogram {
         Some(OutputPrediction {
             likely: longest(bucket?),
             longest: longest(weights.iter().rposition(|weight| *weight > 0)?),
+            responses: self.seen.load(Ordering::Relaxed),
         })
     }
 }

@@ -112,6 +112,11 @@ impl Quota {
         }
     }
 
+    /// Returns true if a running request counts its `max_tokens`, however little it generates.
+    pub(crate) fn counts_max_tokens(self, count: TokenCount) -> bool {
+        count == TokenCount::Provider && self.max_tokens != MaxTokensRule::Ignored
+    }
+
     /// Returns how much one output token counts on a limit with this `count`.
     pub(crate) fn output_weight(self, count: TokenCount) -> u64 {
         match (count, self.max_tokens) {

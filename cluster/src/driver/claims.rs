@@ -133,13 +133,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_again_after_a_pause_of_the_process() {
         let (mut driver, client) = ClaimDriver::new();
+        let confirmed = ClaimOutcome::Confirmed { contended: vec![] };
         let cluster_thread = async {
             driver.next().await;
             tokio::time::advance(Duration::from_secs(5)).await;
             tokio::time::advance(GRACE).await;
-            driver.wake(0, ClaimOutcome::Confirmed);
+            driver.wake(0, confirmed.clone());
         };
         let ((outcome, _), ()) = tokio::join!(client.wait(Vec::new(), TIMEOUT), cluster_thread);
-        assert_eq!(outcome, ClaimOutcome::Confirmed);
+        assert_eq!(outcome, confirmed);
     }
 }

@@ -10,6 +10,7 @@ mod base_url;
 mod batch_state;
 pub mod bedrock;
 mod call_arguments;
+pub mod coding_agent;
 pub mod conversation;
 pub mod delta_pattern;
 mod error_reason;

@@ -27,6 +27,11 @@ pub struct OutputBound {
 }
 
 impl OutputBound {
+    /// Returns true if the requests of an endpoint have a field for the bound.
+    pub fn can_be_written(endpoint: ApiOperation) -> bool {
+        !fields_of(endpoint).1.is_empty()
+    }
+
     /// Returns the body with this bound; `None` if it needs no change, or `endpoint` has no bound.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ pub(crate) struct BudgetMetrics {
 
 impl BudgetMetrics {
     pub(crate) fn new(make: &MetricFactory) -> Self {
-        let help = "Used and reserved fraction of each of the 1,000 fullest budgets; 1 when \
+        let help = "Spent fraction of each of the 1,000 fullest budgets, without reservations; 1 when \
                     nothing is left. `limit` is the id in `GET /api/limits`. Without `telemetry.team_metrics`, a rank such as `(1)` stands for the name of a key, team or customer.";
         BudgetMetrics {
             used: make.real_gauges("tyr_budget_used_ratio", help, &["limit"]),
@@ -122,11 +122,12 @@ pub fn fullest<'a>(
 
 fn used(limit: &Limit, now: Timestamp) -> u64 {
     let standing = limit.standing(now);
-    let taken = u128::from(standing.used) + u128::from(standing.reserved);
+    // Reservations do not count: a few agents would fire the alerts of an unspent budget.
+    let spent = u128::from(standing.used);
     match u128::from(standing.limit) {
         // A budget of zero counts as fully used.
         0 => WHOLE as u64,
-        amount => u64::try_from(taken * WHOLE / amount).unwrap_or(u64::MAX),
+        amount => u64::try_from(spent * WHOLE / amount).unwrap_or(u64::MAX),
     }
 }
 

@@ -31,6 +31,7 @@ pub struct GovernanceMetrics {
     rule_errors: IntCounterVec,
     prompt_counts: IntCounterVec,
     clamped: IntCounter,
+    cut: IntCounter,
     rules: ArcSwap<HashMap<Arc<str>, Arc<RuleSeries>>>,
 }
 
@@ -53,7 +54,8 @@ impl GovernanceMetrics {
             rule_matches: make.counters("tyr_rule_matches_total", "Requests that a routing rule matched. `outcome` is `matched`, or `shadowed` for a rule with `shadow: true`. Similar requests of a batch count as one.", &["rule", "outcome"]),
             rule_errors: make.counters("tyr_rule_errors_total", "Evaluations of a routing rule that failed and so counted as no match; the log says why, once a minute at most.", &["rule"]),
             prompt_counts: make.counters("tyr_prompt_counts_total", "Prompts to be counted exactly because a strict limit is nearly used up. `exact`: counted; `full`, `late`, `unreadable`: estimated by their bytes instead.", &["outcome"]),
-            clamped: make.counter("tyr_clamped_requests_total", "Requests whose maximum output was lowered to fit a limit with `on_tight: clamp`."),
+            clamped: make.counter("tyr_clamped_requests_total", "Requests whose `max_tokens` was lowered to fit a budget or a limit on tokens."),
+            cut: make.counter("tyr_cut_responses_total", "Responses that ended early, because they reached a `max_tokens` that a limit had lowered."),
             rules: ArcSwap::default(),
         };
         new.configure_rules([OTHER]);
@@ -135,6 +137,11 @@ impl GovernanceMetrics {
     /// Counts one request whose maximum output was lowered.
     pub fn clamped(&self) {
         self.clamped.inc();
+    }
+
+    /// Counts one response that has reached its lowered maximum output.
+    pub fn response_cut(&self) {
+        self.cut.inc();
     }
 
     fn of_rule(&self, rule: &str, count: impl FnOnce(&RuleSeries)) {

@@ -61,6 +61,7 @@ fn exercised() -> Metrics {
     governance.shadow_refused(ScopeKind::User, Unit::Usd);
     governance.prompt_counted("exact");
     governance.clamped();
+    governance.response_cut();
     metrics
         .credentials()
         .failed("openai", "main", "rate_limited");

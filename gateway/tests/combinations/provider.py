@@ -14,6 +14,7 @@ from people import ISSUER_ROUTES
 
 # US dollars per million tokens.
 PRICE = {"input": 1, "output": 10_000}
+LONGEST_RESPONSE = 1000
 PROMPT_TOKENS = 10
 CREDENTIAL = "sk-valid-credential"
 FORBIDDEN = "forbidden"
@@ -161,7 +162,7 @@ class Provider:
 
 
 def complete(account, request, body):
-    """Bills a request for all the output that it allows, and returns a chat completion."""
+    """Bills a request for all the output that it allows, up to LONGEST_RESPONSE, and returns a chat completion."""
     question, row_name = re.search(r"(\w+) of (\S+) from", json.dumps(body)).groups()
     person = request.headers.get("x-tenant", "nobody")
     tokens = (
@@ -169,6 +170,7 @@ def complete(account, request, body):
         or body.get("max_completion_tokens")
         or body["max_output_tokens"]
     )
+    tokens = min(tokens, LONGEST_RESPONSE)
     nano_usd = 1000 * (PROMPT_TOKENS * PRICE["input"] + tokens * PRICE["output"])
     account.bills.append(
         Bill(request.headers.get("x-request-id"), person, body, nano_usd)

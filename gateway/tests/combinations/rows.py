@@ -10,6 +10,7 @@ from provider import PAUSED, PRICE, RESERVED
 # A call costs a little over $1, so this budget pays for four.
 BUDGET = {"limit_usd": 4.25, "every": "never", "enforcement": "strict"}
 CALLS_IN_BUDGET = 4
+CEILING = 64_000
 # Twice what the provider bills.
 LIST_PRICE = {unit: 2 * rate for unit, rate in PRICE.items()}
 
@@ -36,6 +37,10 @@ class Feature:
 
 def refuses_the_last_call(trial):
     return trial.calls[-1].status in (402, 429)
+
+
+def keeps_the_ceiling(trial):
+    return CEILING in trial.provider.bills[0].body.values()
 
 
 def skips_the_first_choice(trial):
@@ -104,6 +109,15 @@ FEATURES = {
         refuses_the_last_call,
         key={"budgets": [BUDGET | {"enforcement": "eventual"}]},
         budget_of="key",
+    ),
+    # Calls that run alone keep a ceiling that the limit could not reserve twice.
+    "output ceiling": Feature(
+        keeps_the_ceiling,
+        key={"rate_limits": [{"tokens": 100_000, "every": "1d"}]},
+        model={
+            "max_output_tokens": CEILING,
+            "parameters": {"overrides": {"max_tokens": CEILING}},
+        },
     ),
     "limit by model": Feature(
         refuses_the_last_call,

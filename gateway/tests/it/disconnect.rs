@@ -376,6 +376,7 @@ fn a_strict_limit_is_charged_what_the_provider_does_not_show() {
     for (name, stream) in [
         ("gpt-6-luna", true),
         ("unlisted", true),
+        ("gpt-4o-mini", true),
         ("gpt-4o-mini", false),
     ] {
         let charged = charged_after_leaving("", STRICT, name, stream);
@@ -385,7 +386,10 @@ fn a_strict_limit_is_charged_what_the_provider_does_not_show() {
 
 #[test]
 fn other_requests_are_cancelled_by_default() {
-    assert_eq!(charged_after_leaving("", STRICT, "gpt-4o-mini", true), None);
+    assert_eq!(
+        charged_after_leaving("", EVENTUAL, "gpt-4o-mini", true),
+        None
+    );
     assert_eq!(charged_after_leaving("", EVENTUAL, "unlisted", true), None);
 }
 

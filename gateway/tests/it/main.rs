@@ -18,6 +18,7 @@ mod accounting;
 mod adjust;
 mod admin;
 mod affinity;
+mod agents;
 mod alerts;
 mod apply;
 mod apply_watch;

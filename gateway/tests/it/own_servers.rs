@@ -172,6 +172,46 @@ fn errors_of_requests_go_to_the_next_choice_and_leave_the_server_healthy() {
 }
 
 #[test]
+fn the_tokens_of_a_prompt_decide_whether_it_fits_and_not_its_size() {
+    let (server, cloud) = (
+        Upstream::start(|exchange| match exchange.seen.path.as_str() {
+            "/api/ps" => exchange.json(
+                200,
+                &json!({"models": [{"name": "small", "context_length": 4_096}]}),
+            ),
+            _ => exchange.json(200, &chat_completion("pong", 1, 1)),
+        }),
+        Upstream::chat(),
+    );
+    let node = start(&[&server], "profile: ollama", &cloud);
+    let russian = "Стороны договорились о следующем порядке исполнения обязательств. ".repeat(200);
+    let log: String = (0..700_u64)
+        .map(|line| format!("{:x} 10.0.{line}.7\n", line * 2_654_435))
+        .collect();
+    assert!(russian.len() / 4 > 4_096 && log.len() / 4 < 4_096);
+    for (prompt, fits) in [(russian, true), (log, false)] {
+        let ask =
+            |model| json!({"model": model, "messages": [{"role": "user", "content": prompt}]});
+        let (alone, before) = (
+            node.post("/v1/chat/completions", &ask("small")),
+            cloud.count(),
+        );
+        assert_eq!(
+            alone.status(),
+            if fits { 200 } else { 400 },
+            "{}",
+            alone.text()
+        );
+        assert_eq!(
+            node.post("/v1/chat/completions", &ask("assistant"))
+                .status(),
+            200
+        );
+        assert_eq!(cloud.count() == before, fits);
+    }
+}
+
+#[test]
 fn models_and_their_context_are_discovered_and_outlast_an_outage() {
     let (is_down, cloud) = (Arc::new(AtomicBool::new(false)), Upstream::chat());
     let down = Arc::clone(&is_down);

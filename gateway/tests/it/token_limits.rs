@@ -135,12 +135,15 @@ fn a_reservation_expects_the_cache_and_a_strict_one_waits_for_its_report() {
     let node = Node::start(&Conf::for_upstream(upstream.address).limited(limits));
     let limit = |every: &str| node.limit(&format!("virtual_key/demo/tokens/{every}/sliding"));
     let reserved = |every| number(&limit(every)["reserved"]);
-    // The first response teaches the cached fraction.
-    for (turn, estimate, bound) in [(1, 10_000.0..11_000.0, 0.0), (2, 500.0..700.0, 25_000.0)] {
+    // The first response teaches what is cached. The second can overshoot by that and by the slack.
+    for (turn, estimate, bound) in [
+        (1, 10_000.0..11_000.0, 0.0..1.0),
+        (2, 500.0..700.0, 34_500.0..34_600.0),
+    ] {
         let mut connection = send(&node, MESSAGES, &long_turn(true));
         eventually("it runs", || (upstream.count() == turn).then_some(()));
         assert!(estimate.contains(&reserved("1h")), "{}", limit("1h"));
-        assert_eq!(number(&limit("1h")["overshoot_bound"]), bound);
+        assert!(bound.contains(&number(&limit("1h")["overshoot_bound"])));
         assert!(reserved("2h") > 10_000.0, "{}", limit("2h"));
         allow.send(()).unwrap();
         // The second turn expects a response as short as the first.
@@ -183,9 +186,10 @@ fn a_long_conversation_goes_on_under_a_small_limit_and_another_one_does_not_star
     });
     let limit = "rate_limits: [{tokens: 12000, every: 1h}]";
     let node = Node::start(&Conf::for_upstream(upstream.address).limited(limit));
-    for (session, status) in [("one", 200), ("one", 200), ("two", 429), ("one", 200)] {
-        let request = Ask::post(MESSAGES, &long_turn(false)).bearer(KEY);
-        let answer = node.ask(&request.header("x-claude-code-session-id", session));
+    for (system, status) in [("one", 200), ("one", 200), ("two", 429), ("one", 200)] {
+        let mut turn = long_turn(false);
+        turn["system"] = system.into();
+        let answer = node.post(MESSAGES, &turn);
         assert_eq!(answer.status(), status, "{}", answer.text());
         node.limits_at_rest();
     }
@@ -222,10 +226,20 @@ fn a_conversation_waits_for_its_cache_and_moves_when_the_wait_is_over() {
         .as_array_mut()
         .unwrap()
         .extend(answered);
+    // Each turn belongs to a conversation that this node has not seen, so that none counts as cached.
+    let conversations = std::cell::Cell::new(0);
+    let of_another = |turn: &Value| {
+        let mut turn = turn.clone();
+        turn["system"] = conversations
+            .replace(conversations.get() + 1)
+            .to_string()
+            .into();
+        turn
+    };
     // Returns a request that has reached the provider, and the secret of its account.
     let start = |body: &Value| {
         let before = upstream.count();
-        let connection = send(&node, MESSAGES, body);
+        let connection = send(&node, MESSAGES, &of_another(body));
         let seen = eventually("it runs", || upstream.seen().into_iter().nth(before));
         (connection, seen.header("x-api-key").unwrap().to_owned())
     };
@@ -241,7 +255,7 @@ fn a_conversation_waits_for_its_cache_and_moves_when_the_wait_is_over() {
     let (running, _) = start(&later_turn);
     let (newcomer, account) = start(&first_turn);
     assert_eq!(account, "sk-other");
-    let waiting = send(&node, MESSAGES, &later_turn);
+    let waiting = send(&node, MESSAGES, &of_another(&later_turn));
     eventually("it waits", || {
         (node.metric("tyr_queued_requests", "") == 1.0).then_some(())
     });

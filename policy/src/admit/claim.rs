@@ -39,7 +39,11 @@ pub struct ClaimNeed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimOutcome {
     /// The peers know of the claim, so the request may reserve the claimed amounts.
-    Confirmed,
+    Confirmed {
+        /// The counters on which older claims were still open, each with the amount that they leave. The
+        /// counters do not show those requests yet.
+        contended: Vec<(Arc<str>, u64)>,
+    },
     /// The usage and the older claims of all nodes leave too little of one limit.
     Denied {
         /// The limit's counter, as text.
@@ -56,6 +60,8 @@ pub enum ClaimOutcome {
 #[derive(Debug, Default)]
 pub struct ClaimState {
     confirmed: Vec<ClaimNeed>,
+    /// What older claims left of the limits on which the latest confirmed claim has met some.
+    contended: Vec<(Arc<str>, u64)>,
     denials: Vec<(Arc<str>, u64)>,
     /// True once the peers have sent their current usage.
     has_asked: bool,
@@ -95,7 +101,9 @@ impl ClaimState {
     pub fn record(&mut self, needs: Vec<ClaimNeed>, outcome: ClaimOutcome) {
         self.has_asked = true;
         match outcome {
-            ClaimOutcome::Confirmed => self.confirmed = needs,
+            ClaimOutcome::Confirmed { contended } => {
+                (self.confirmed, self.contended) = (needs, contended);
+            }
             ClaimOutcome::Denied { counter, left } => self.denials.push((counter, left)),
             ClaimOutcome::Unanswered => self.is_unanswered = true,
         }
@@ -117,9 +125,12 @@ impl ClaimState {
         let is_unconfirmed = |(limit, hold): &(&Limit, &Hold)| {
             let counter = limit.counter();
             let covers = |it: &ClaimNeed| it.counter == *counter.text() && it.most >= hold.amount;
-            !self.is_unanswered
-                && !self.confirmed.iter().any(covers)
-                && !counter.is_within_own_part(hold.amount, limit.bound(now), now)
+            // Only the peers' replies show whether a request runs alone, and so keeps its `max_tokens`.
+            let must_ask = || {
+                hold.allowance.is_some()
+                    || !counter.is_within_own_part(hold.amount, limit.bound(now), now)
+            };
+            !self.is_unanswered && !self.confirmed.iter().any(covers) && must_ask()
         };
         let Some((limit, hold)) = shared.clone().find(is_unconfirmed) else {
             return Ok(());
@@ -129,6 +140,13 @@ impl ClaimState {
             claim: needs.collect(),
             ..unconfirmed_rejection(limit, hold.amount, now)
         })
+    }
+
+    /// Returns what the claims of other requests have left of a limit; `None` if this one has met none.
+    pub(super) fn left_by_peers(&self, limit: &Limit) -> Option<u64> {
+        let met = self.contended.iter().chain(&self.denials);
+        let of_limit = met.filter(|(counter, _)| counter == limit.counter().text());
+        of_limit.map(|(_, left)| *left).min()
     }
 
     /// Returns what older claims have left of a limit, if that is less than `amount`.

@@ -29,7 +29,7 @@ use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
 pub use claim::{ClaimNeed, ClaimOutcome, ClaimState, MAX_CLAIM_WAIT};
 pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
-pub use preview::{AdmissionPreview, preview};
+pub use preview::{AdmissionPreview, preview, preview_lowered_output};
 use take::{force_limits, preview_rejection};
 pub(crate) use take::{reserve_limits, reserve_selected_limits, top_up_rejection};
 
@@ -146,7 +146,12 @@ pub fn admit_after(
         ) {
             Ok(choice) => {
                 shadowed.append(&mut choice_shadowed);
-                return Reservation::new(common, choice, now).confirm(claims, chosen, shadowed);
+                let mut reservation = Reservation::new(common, choice, now);
+                // The common limits have counted on the first candidate's prompt cache.
+                if chosen > 0 {
+                    reservation.cover_attempt(&candidate.demand, now);
+                }
+                return reservation.confirm(claims, chosen, shadowed);
             }
             Err(rejection) => {
                 let mut rejection = review(rejection, Some(candidate));

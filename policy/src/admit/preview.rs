@@ -7,6 +7,7 @@ use super::{Candidate, LimitCheck, is_better_refusal, largest};
 use crate::applicable_scopes::{self, ApplicableScope};
 use crate::decision::Rejection;
 use crate::demand::Demand;
+use crate::limit::ceiling::LoweredOutput;
 use crate::scope::Scope;
 use crate::snapshot::Snapshot;
 use crate::time::Timestamp;
@@ -64,6 +65,26 @@ pub fn preview(
         choices,
         outcome,
     }
+}
+
+/// Returns the `max_tokens` to which an eventual limit would lower a request to `candidate` now.
+#[must_use]
+pub fn preview_lowered_output(
+    snapshot: &Snapshot,
+    key: &VirtualKey,
+    user: Option<&Arc<Scope>>,
+    candidate: &Candidate,
+    now: Timestamp,
+) -> Option<LoweredOutput> {
+    let Candidate { model, demand } = candidate;
+    applicable_scopes::for_request(snapshot, key, user)
+        .chain(applicable_scopes::for_model(snapshot, key, *model))
+        .flat_map(ApplicableScope::limits)
+        .filter(|limit| !limit.shadow && limit.seen_counter().level(now).reserved > 0)
+        .filter_map(|limit| {
+            limit.lowered_output(demand, limit.output_allowance(demand, || None, now)?)
+        })
+        .min_by_key(|lowered| lowered.tokens)
 }
 
 /// Checks every limit of `scopes`. Returns the results and the first refusal.

@@ -63,7 +63,8 @@ pub(crate) fn reserve_selected_limits<'a>(
                 return Err(rejection);
             }
             let claim = ShareClaim::new(limit, caller, demand, now);
-            let mut hold = limit.hold(demand, now);
+            let allowance = limit.output_allowance(demand, || claims.left_by_peers(limit), now);
+            let mut hold = limit.hold(demand, allowance, now);
             let mut rejection = match &claim {
                 Some(claim) if claim.exceeds_share(now) => {
                     share_rejection(limit, claim, demand, hold.amount, now)
@@ -71,6 +72,9 @@ pub(crate) fn reserve_selected_limits<'a>(
                 _ => match reserve_limit(limit, demand, &mut hold, now) {
                     Ok(reservation) => {
                         let Some(left) = claims.denial(limit, hold.amount) else {
+                            if allowance.is_some() && claims.left_by_peers(limit).is_none() {
+                                spare_if_alone(limit, demand, &mut hold, now);
+                            }
                             let share = claim.map(ShareClaim::reserve);
                             reservations.push(scope, index, reservation, share, hold);
                             continue;
@@ -113,7 +117,7 @@ pub(super) fn force_limits<'a>(
         let scope = applicable.scope;
         for (index, limit) in applicable.indexed_limits() {
             limit.counter().record_bound(limit.bound(now));
-            let hold = limit.hold(demand, now);
+            let hold = limit.hold(demand, None, now);
             let reservation = limit.counter().force_reserve(hold.amount, now);
             reservations.push(scope, index, reservation, None, hold);
         }
@@ -141,6 +145,16 @@ fn reserve_limit(
     let reservation = counter.reserve(amount, bound, now).ok_or(amount)?;
     hold.lower_to(amount, counter);
     Ok(reservation)
+}
+
+/// Lets a request keep its `max_tokens` if the counter has no other reservation. This is checked after
+/// reserving, so of two simultaneous requests at least one sees the other.
+fn spare_if_alone(limit: &Limit, demand: &Demand, hold: &mut Hold, now: Timestamp) {
+    let counter = limit.counter();
+    if counter.level(now).reserved <= hold.amount {
+        let beyond = limit.worst_case(demand) - limit.worst_case_within(demand, hold.allowance);
+        hold.keep_max_tokens(beyond, counter);
+    }
 }
 
 /// The refusal that a request of `key` would get from `limit`. Records nothing.

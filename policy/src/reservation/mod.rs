@@ -27,6 +27,7 @@ use crate::counter::Charge;
 use crate::decision::{AdmissionDecision, Admitted, Rejection};
 use crate::demand::{ActualUsage, Demand};
 use crate::fair::Caller;
+use crate::limit::ceiling::LoweredOutput;
 use crate::limit::discount::Hold;
 use crate::limit::{Enforcement, Limit};
 use crate::money::{NanoUsd, Tokens};
@@ -201,12 +202,25 @@ impl Reservation {
     /// A strict limit has no room, so the attempt must not be made.
     pub fn reserve_attempt(&mut self, demand: &Demand, now: Timestamp) -> Result<(), Rejection> {
         self.raise_strict(demand.strict_tokens, demand.strict_cost, now)?;
-        let needs = |limit: &Limit, hold: &Hold| {
-            let worst = limit.worst_case(demand);
-            worst.saturating_sub(hold.discount)
-        };
-        self.follow(needs, now);
+        self.cover_attempt(demand, now);
         Ok(())
+    }
+
+    /// Raises the reservations on eventual limits to what an attempt with this `demand` needs.
+    pub(crate) fn cover_attempt(&mut self, demand: &Demand, now: Timestamp) {
+        self.follow(|limit, hold| limit.needed_for_attempt(demand, hold), now);
+    }
+
+    /// Returns the `max_tokens` that keeps an attempt with this `demand` within its reservations; `None` if
+    /// the request keeps its own.
+    #[must_use]
+    pub fn lowered_output(&self, demand: &Demand) -> Option<LoweredOutput> {
+        demand.ceiling?;
+        let holds = self.common.holds().chain(self.choice.holds());
+        holds
+            .filter(|(limit, hold)| !limit.shadow && !hold.is_alone)
+            .filter_map(|(limit, hold)| limit.lowered_output(demand, hold.allowance?))
+            .min_by_key(|lowered| lowered.tokens)
     }
 
     /// Reserves one more request on the limits of the provider and the model, for a retry at the same

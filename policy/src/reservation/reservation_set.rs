@@ -141,8 +141,14 @@ impl ReservationSet {
             let counter = limit.counter();
             let current = counter.current_amount(&held.reservation, now);
             // The earlier discount is returned first, so that it can be taken again.
+            let Hold {
+                allowance,
+                is_alone,
+                ..
+            } = held.hold;
             held.hold = Hold::default();
-            held.hold = limit.hold(demand, now);
+            held.hold = limit.hold(demand, allowance, now);
+            held.hold.is_alone = is_alone;
             let needed = spent.saturating_add(held.hold.amount);
             let to = match limit.enforcement {
                 _ if needed <= current => needed,

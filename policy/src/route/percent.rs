@@ -1,11 +1,11 @@
 //! The usage of a request's limits in percent, before the request is admitted.
 //!
-//! The percentage is what admission compares: settled and reserved amounts,
-//! relative to the amount in effect. Shadow limits are ignored, because they
-//! never refuse.
+//! The percentage is the settled usage, relative to the amount in effect. Reservations of tokens and money
+//! do not count, because they are far larger than what most requests use. Shadow limits are ignored, because
+//! they never refuse.
 //!
-//! A limit without room for the request counts as full. Otherwise it would refuse large requests
-//! before its usage reaches the threshold of a rule, and the usage would never get there.
+//! A limit whose unspent rest is too small for the request counts as full. Otherwise it would refuse large
+//! requests before its usage reaches the threshold of a rule, and the usage would never get there.
 
 use super::RouteRequest;
 use crate::applicable_scopes::{self, ApplicableScope};
@@ -54,7 +54,12 @@ fn of_scopes<'a>(
 
 fn of_limit(limit: &Limit, demand: &Demand, now: Timestamp) -> f64 {
     let (level, amount) = (limit.seen_counter().level(now), limit.amount_at(now));
-    let taken = level.used.saturating_add(level.reserved);
+    // A running request already counts in full on a limit of requests.
+    let taken = if limit.id.unit.is_estimated() {
+        level.used
+    } else {
+        level.used.saturating_add(level.reserved)
+    };
     let left = amount.saturating_sub(taken);
     // `left` is the room of the whole cluster, because a node can still get a lease of it.
     let can_clamp = || {
@@ -63,7 +68,7 @@ fn of_limit(limit: &Limit, demand: &Demand, now: Timestamp) -> f64 {
                 .max_tokens_within(limit.id.unit, limit.count, left)
                 .is_some()
     };
-    let has_room = limit.preview_hold(demand, now) <= left || can_clamp();
+    let has_room = limit.least(demand, now) <= left || can_clamp();
     percent(if has_room { taken } else { taken.max(amount) }, amount)
 }
 

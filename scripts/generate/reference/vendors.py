@@ -107,6 +107,13 @@ def page() -> Iterator[str]:
     )
     columns = ["name", "kind", "base URL", "key variable", "Responses API"]
     yield table([*columns, "behaves like"], map(vendor_row, vendors))
+    stopping = (it for it in vendors if it.get("stops_on_disconnect"))
+    yield "## Disconnects"
+    yield (
+        "These vendors stop their bill when a stream is closed, according to [OpenRouter](https://openrouter.ai/docs/api/reference/streaming),\n"
+        "so Tyr can [cancel](../accounting.md#disconnects) their streams: "
+        f"{code(*(it['name'] for it in stopping if not it.get('is_synonym')))}."
+    )
     yield "## Profiles by name"
     yield "Without `profile`, the first of these words in a provider's name selects one, as in `mistral-proxy`."
     strong = (

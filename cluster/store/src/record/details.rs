@@ -53,6 +53,9 @@ pub struct UsageDetails {
     pub reason: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<RefusingLimit>,
+    /// Set if a limit has lowered the request's `max_tokens`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clamped: Option<ClampedOutput>,
     /// The name of the node that handled the request. It is set only in refusals, and in records
     /// that are looked up by id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,6 +86,17 @@ pub struct RefusingLimit {
     pub id: String,
     /// The amount that the request needed from the limit, in requests, tokens or nano-dollars.
     pub needed: u64,
+}
+
+/// The `max_tokens` that a provider got in place of the client's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClampedOutput {
+    pub max_tokens: u64,
+    /// The id of the limit that had too little left for more.
+    pub limit: String,
+    /// True if the response reached `max_tokens`, and so ended early.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut: bool,
 }
 
 /// One attempt to get a response from a provider.

@@ -19,7 +19,9 @@ pub(crate) use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE};
 use policy::{Charge, NanoUsd, Timestamp, Usage};
 use serde::{Deserialize, Serialize};
 
-pub use self::details::{AttemptDetails, ModelUsage, RefusingLimit, SkippedChoice, UsageDetails};
+pub use self::details::{
+    AttemptDetails, ClampedOutput, ModelUsage, RefusingLimit, SkippedChoice, UsageDetails,
+};
 pub(crate) use self::details::{from_column, to_column};
 pub use self::json::append as append_json;
 pub(crate) use self::json::append_charges;

@@ -124,8 +124,11 @@ fn outcome_with_cause(api: &Api, record: &UsageRecord) -> Markup {
         .details
         .as_ref()
         .filter(|_| record.end == EndReason::Refused);
+    let clamped = record.details.as_ref().and_then(|it| it.clamped.as_ref());
     html! {
-        (badge(record.outcome().as_str())) " " small {
+        (badge(record.outcome().as_str())) " "
+        @if clamped.is_some_and(|clamped| clamped.is_cut) { span.badge.warn { "cut by a limit" } " " }
+        small {
             (display::cause(record))
             @if let Some(limit) = record.refusing_limit() { br; (limits::linked(api, &limit.id)) }
             @else if let Some(details) = refusal { @for finding in &details.guardrails { br; (finding) } }
@@ -258,6 +261,10 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
     let text = |text: &Option<String>| text.as_deref().unwrap_or_default().render();
     let linked = |kind, name: &Option<String>| link(api, kind, name.as_deref().unwrap_or_default());
     let limit = html! { @if let Some(it) = &details.limit { (limits::linked(api, &it.id)) } };
+    let clamped = html! { @if let Some(clamped) = &details.clamped {
+        "to " (count(clamped.max_tokens)) " tokens by " (limits::linked(api, &clamped.limit))
+        @if clamped.is_cut { ". The response reached this bound, and ended early." }
+    } };
     let is_estimate = record.basis == cluster_store::Basis::PartialEstimate;
     facts([
         (
@@ -266,6 +273,7 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
         ),
         ("Cause", display::cause(record).render()),
         ("Refused by", limit),
+        ("Output lowered", clamped),
         ("Guardrails", details.guardrails.join("; ").render()),
         (
             "Saved by the cache",

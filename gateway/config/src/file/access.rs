@@ -321,7 +321,8 @@ pub struct RateLimit {
     /// With `tokens` and `strict`: what happens to a request that could exceed
     /// the limit; default: `refuse`.
     pub on_tight: Option<OnTight>,
-    /// Lets requests wait while the limit is full. Default: `5s` with `tokens`, otherwise no waiting.
+    /// Lets requests wait while the limit is full. Default with `tokens`: `50s` if only running requests
+    /// are in the way, else `5s`. Other limits do not wait by default.
     pub queue: Option<Queue>,
     /// If true, teams share the limit by their `weight`, and can borrow unused shares. A team's own
     /// limit is shared equally among its keys.
@@ -430,7 +431,7 @@ pub struct Budget {
     /// With `strict`: what happens to a request that could exceed the budget;
     /// default: `refuse`.
     pub on_tight: Option<OnTight>,
-    /// Lets requests wait while running requests have reserved the remaining budget; default: `5s`.
+    /// Lets requests wait while running requests have reserved the remaining budget; default: `50s`.
     pub queue: Option<Queue>,
     /// If true, the limit reports what it would refuse, but refuses nothing.
     #[serde(default)]

@@ -95,8 +95,8 @@ pub struct Provider {
     /// without usage are charged an estimate.
     #[serde(default)]
     pub usage_in_stream: UsageInStream,
-    /// What happens to a request whose client disconnects. Default: `complete` where the provider
-    /// bills output that Tyr cannot see, and `cancel` for other streams.
+    /// What happens to a request whose client disconnects. Default: `cancel` for a stream if that stops
+    /// the vendor's bill and Tyr can estimate the cost, otherwise `complete`.
     pub on_disconnect: Option<OnDisconnect>,
     /// Whether Tyr forwards the client's own provider credential when the virtual key is in
     /// `x-tyr-key`.
@@ -313,14 +313,15 @@ pub struct Timeouts {
     /// A connection fails within this time if the server stops responding to TCP or to HTTP/2 pings.
     /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
     pub dead_connection: Option<DurationText>,
-    /// From sending the request to the model's first event of a stream; default: `60s`, or `600s` at
-    /// your own server if no other provider can take over. See `first_byte_unary` for other responses.
+    /// From sending the request to the model's first event of a stream; default: `60s` while another
+    /// provider can take over. The last one waits as long as `first_byte_unary`, and so does a model that
+    /// sends nothing while it reasons.
     pub first_byte: Option<DurationText>,
     /// Replaces `first_byte` for non-streamed responses, whose headers arrive only at the end. Default:
     /// `first_byte`, else `600s`, or `300s` if `total` is not set and another provider can take over.
     pub first_byte_unary: Option<DurationText>,
     /// Longest silence within a response. The provider's keep-alives reset this timer while the client
-    /// is connected.
+    /// is connected. By default, a stream may be silent for `600s` before its first output.
     pub idle: DurationText,
     /// The whole request with all its attempts; default: none for streams, `600s` per choice
     /// for other responses, or their `first_byte` timeout if that is longer.
@@ -435,7 +436,7 @@ pub struct ModelEntry {
     /// price list's value with `price: catalogue`, else 131072.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_output_tokens: Option<u64>,
-    /// Model: prompts with more estimated tokens go to the next choice, if there is one.
+    /// Model: prompts with more tokens go to the next choice, if there is one.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub max_input_tokens: Option<u64>,
     /// Alias: `provider/model` names, tried in order. A choice cannot be another alias.

@@ -19,6 +19,8 @@ use crate::problem::{FieldPath, Finding};
 pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
     max: 200,
     timeout: Duration::from_secs(5),
+    // An agent's turn can take this long. Load balancers usually give up after 60 s.
+    timeout_for_reservations: Duration::from_secs(50),
 };
 
 /// A validated limit, before a counter is attached to it.
@@ -414,7 +416,7 @@ fn queue(unit: Unit, queue: Option<&file::Queue>) -> Option<LimitQueue> {
     };
     let timeout = queue.timeout.get();
     let max = queue.max.unwrap_or(DEFAULT_QUEUE.max);
-    (!timeout.is_zero()).then_some(LimitQueue { max, timeout })
+    (!timeout.is_zero()).then_some(LimitQueue::new(max, timeout))
 }
 
 /// Resolves `on_tight`, which only strict limits on tokens and money support.

@@ -417,6 +417,8 @@ fn timeouts(
         STREAM_HEAD
     };
     let unary = unary.or(first_byte).unwrap_or(WHOLE_RESPONSE);
+    let idle = checks.positive(&at.key("idle"), &timeouts.idle);
+    let has_default_idle = idle == file::Timeouts::default().idle.get();
     Timeouts {
         connect: checks.positive(&at.key("connect"), &timeouts.connect),
         dead_connection,
@@ -433,7 +435,13 @@ fn timeouts(
             },
         },
         is_total_per_choice: total.is_none(),
-        idle: checks.positive(&at.key("idle"), &timeouts.idle),
+        waits_for_reasoning: first_byte.is_none(),
+        idle,
+        idle_before_output: if has_default_idle && first_byte.is_none() {
+            idle.max(unary)
+        } else {
+            idle
+        },
         min_tokens_per_second: timeouts.min_tokens_per_second,
         total: match total {
             Some(total) => ResponseTimeout::both(total),
@@ -552,10 +560,9 @@ fn queue(
     if provider.capacity.is_none() && provider.endpoints.iter().all(|it| it.capacity.is_none()) {
         checks.problem(at, "needs a `capacity`");
     }
-    Some(policy::LimitQueue {
-        max: queue.max.unwrap_or(super::limit::DEFAULT_QUEUE.max),
-        timeout: checks.positive(&at.key("timeout"), &queue.timeout),
-    })
+    let max = queue.max.unwrap_or(super::limit::DEFAULT_QUEUE.max);
+    let timeout = checks.positive(&at.key("timeout"), &queue.timeout);
+    Some(policy::LimitQueue::new(max, timeout))
 }
 
 fn session_header(

@@ -129,8 +129,12 @@ pub struct Timeouts {
     pub first_byte: ResponseTimeout,
     /// Replaces `first_byte` while another provider could take over.
     pub first_byte_with_fallback: ResponseTimeout,
+    /// True if a stream may wait as long as a whole response, because `first_byte` is not configured.
+    pub waits_for_reasoning: bool,
     /// Maximum time between two parts of a response.
     pub idle: Duration,
+    /// Replaces `idle` until a stream has output, because the model may be reasoning.
+    pub idle_before_output: Duration,
     /// The time allowed for the whole request, including its response.
     pub total: ResponseTimeout,
     /// True if the `total` timeout restarts with each fallback model, as the default timeout does.

@@ -50,6 +50,8 @@ fn config(base_url: &str) -> UpstreamConfig {
         credentials: vec![Secret::new("sk-canary".to_owned())],
         auth: None,
         timeouts: Timeouts {
+            waits_for_reasoning: false,
+            idle_before_output: Duration::from_secs(5),
             min_tokens_per_second: None,
             connect: Duration::from_secs(5),
             first_byte: ResponseTimeout::both(Duration::from_secs(5)),

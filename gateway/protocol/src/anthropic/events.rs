@@ -29,6 +29,8 @@ impl UsageAccumulator {
             b"content_block_start" => {
                 let block = block.unwrap_or(b"");
                 self.block(block);
+                let kind = view::field(block, b"type").and_then(word);
+                self.has_thinking |= matches!(kind, Some("thinking" | "redacted_thinking"));
                 self.refusals.read(view::field(block, b"trigger"));
             }
             b"message_start" => {

@@ -373,6 +373,11 @@ impl Meter {
         usage.reasoning.min(usage.answer().saturating_sub(shown))
     }
 
+    /// Returns whether the model has reasoned so far; `None` if the protocol does not show that.
+    pub fn has_reasoned(&self) -> Option<bool> {
+        (self.endpoint == ApiOperation::Messages).then_some(self.tally.has_thinking)
+    }
+
     /// Returns true if the provider has counted the whole output, whatever it says about the prompt.
     pub fn has_counted_output(&self) -> bool {
         self.tally.usage_is_final && self.tally.usage.is_some_and(|it| it.answer() > 0)

@@ -1,11 +1,8 @@
 //! Reads the output bound of a request (`max_tokens` and the like).
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
 use super::{KnownFields, RequestBodyError, RequestFacts, fields};
+use crate::ApiOperation;
 use crate::json_index::RawJson;
-use crate::{ApiOperation, json_view};
 
 /// The smallest `max_output_tokens` that OpenAI's Responses API accepts.
 pub const RESPONSES_LEAST: u64 = 16;
@@ -32,29 +29,12 @@ pub(super) fn read(
     Ok(largest)
 }
 
-/// The smallest bound with which a provider accepts the request; `bound` is the
-/// one that the request states. This reads the body again, so it is called only
-/// before a bound is lowered.
-pub fn min_output_tokens(endpoint: ApiOperation, body: &[u8], bound: Option<u64>) -> u64 {
-    #[derive(Deserialize)]
-    struct Budgets<'a> {
-        #[serde(borrow, default)]
-        thinking: Option<&'a RawValue>,
-        /// The form of Alibaba and others.
-        #[serde(borrow, default)]
-        thinking_budget: Option<&'a RawValue>,
-    }
-    let stated = || {
-        let read: Budgets<'_> = serde_json::from_slice(body).ok()?;
-        let nested = read
-            .thinking
-            .and_then(|it| json_view::field(it.get().as_bytes(), b"budget_tokens"));
-        let flat = read.thinking_budget.map(|it| it.get().as_bytes());
-        nested.into_iter().chain(flat).find_map(json_view::count)
-    };
+/// The smallest bound with which a provider accepts the request. `budget` is its budget for reasoning, and
+/// `bound` the bound that it states.
+pub fn min_output_tokens(endpoint: ApiOperation, budget: u64, bound: Option<u64>) -> u64 {
     let budget = match endpoint {
         ApiOperation::Responses => return RESPONSES_LEAST,
-        ApiOperation::Messages | ApiOperation::ChatCompletions => stated().unwrap_or(0),
+        ApiOperation::Messages | ApiOperation::ChatCompletions => budget,
         _ => 0,
     };
     // Interleaved thinking may have a budget above the bound; then the two do not depend on each other.

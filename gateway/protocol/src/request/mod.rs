@@ -8,6 +8,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use policy::{BillingUnit, Dialect, Usage};
@@ -25,8 +26,12 @@ mod letter_case;
 mod media;
 mod named;
 mod path_model;
+mod prompt_chain;
+mod prompt_parts;
 mod prompt_size;
+mod prompt_text;
 mod reader;
+mod reasoning;
 mod references;
 mod stored;
 #[cfg(test)]
@@ -40,7 +45,10 @@ pub use letter_case::miscased_in;
 pub use media::MediaSize;
 pub use named::{ANY_MODEL, DEFAULT_IMAGE_MODEL, NamedTerms};
 pub use path_model::PathModel;
+pub use prompt_chain::PromptChain;
+pub use prompt_text::PromptText;
 pub use reader::BodyReader;
+pub use reasoning::RequestedReasoning;
 pub use references::{Reference, ReferenceKind};
 pub use stored::StoredState;
 
@@ -69,6 +77,9 @@ pub struct RequestFacts {
     /// The prompt contains inlined media, whose bytes say little about its
     /// tokens.
     pub has_media: bool,
+    /// The hashes of the prompt's prefixes; `None` if it is too short for a provider's cache.
+    pub chain: Option<Arc<PromptChain>>,
+    pub reasoning: RequestedReasoning,
     /// The requested kind of output.
     pub answer: OutputModality,
     /// The service tier, speed and region asked for.
@@ -156,6 +167,7 @@ macro_rules! known_fields {
         #[derive(Default)]
         struct KnownFields<'a> {
             $($name: Option<RawJson<'a>>,)*
+            reasoning: RequestedReasoning,
         }
 
         const KNOWN: &[&str] = &[$(stringify!($name)),*];
@@ -164,7 +176,10 @@ macro_rules! known_fields {
             fn set(&mut self, name: &str, value: RawJson<'a>) -> Result<(), RequestBodyError> {
                 match name {
                     $(stringify!($name) => fields::set_once(stringify!($name), &mut self.$name, value),)*
-                    _ => Ok(()),
+                    _ => {
+                        self.reasoning.read(name, value);
+                        Ok(())
+                    }
                 }
             }
         }
@@ -233,6 +248,8 @@ pub fn read_facts(
         prompt_bytes: size.prompt_bytes,
         has_media: size.has_media,
         media: size.media,
+        chain: size.chain(root, endpoint),
+        reasoning: known.reasoning,
         answer: answer_kind(known.modalities),
         terms: terms(&known, endpoint.dialect()),
         named_models: named.names,

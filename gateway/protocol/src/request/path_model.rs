@@ -101,7 +101,7 @@ pub(crate) fn generate_content_facts(
     let text = simdutf8::basic::from_utf8(body).map_err(|_| RequestBodyError::NotUtf8)?;
     let size = prompt_size::measure(text, max_depth)?;
     let root = size.index.root_of_text(text);
-    parse_known(root)?;
+    let known = parse_known(root)?;
     let config = unique(
         root,
         "generationConfig",
@@ -139,6 +139,8 @@ pub(crate) fn generate_content_facts(
         prompt_bytes: size.prompt_bytes,
         has_media: size.has_media,
         media: size.media,
+        chain: size.chain(root, ApiOperation::GenerateContent),
+        reasoning: known.reasoning,
         answer: match () {
             () if asks_for("audio") => OutputModality::Audio,
             () if asks_for("image") => OutputModality::Image,

@@ -12,13 +12,16 @@
 //! string: 18 bytes.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use policy::SHORTEST_CACHED_PROMPT;
 
 use super::letter_case::miscased_field;
 use super::media::{self, MediaSize};
-use super::{INLINE_MEDIA_BYTES, RequestBodyError, not_json};
-use crate::FIELDS_MAX;
-use crate::json_index::{JsonIndex, StringInfo, Token, syntax_error};
+use super::{INLINE_MEDIA_BYTES, PromptChain, RequestBodyError, not_json};
+use crate::json_index::{JsonIndex, RawJson, StringInfo, Token, syntax_error};
 use crate::translation::may_be_marked;
+use crate::{ApiOperation, FIELDS_MAX};
 
 /// The results of the pass that validates a body: the size of its prompt, and its index.
 pub(super) struct PromptSize {
@@ -32,6 +35,21 @@ pub(super) struct PromptSize {
     /// False if the body certainly has no signature or citation from another provider.
     pub(super) may_have_marks: bool,
     pub(super) index: JsonIndex,
+}
+
+impl PromptSize {
+    /// Hashes the prompt if it is long enough for a provider's cache, at four bytes a token.
+    pub(super) fn chain(
+        &self,
+        body: RawJson<'_>,
+        endpoint: ApiOperation,
+    ) -> Option<Arc<PromptChain>> {
+        let is_long = self.prompt_bytes >= 4 * SHORTEST_CACHED_PROMPT;
+        if !is_long || endpoint.is_input_only() {
+            return None;
+        }
+        PromptChain::new(body).map(Arc::new)
+    }
 }
 
 /// Records which notable field names occur in a body at any depth, so that most bodies need no further
@@ -84,7 +102,7 @@ const SCALAR_BYTES: u64 = 4;
 const MERGED_SPACES: u64 = 16;
 
 /// Names of fields that carry media rather than prompt text.
-const MEDIA_NAMES: [&[u8]; 8] = [
+pub(super) const MEDIA_NAMES: [&[u8]; 8] = [
     b"url",
     b"image",
     b"image_url",

@@ -198,6 +198,8 @@ pub(super) fn form_facts(
         prompt_bytes: prompt_bytes + known.prompt.map_or(0, str::len) as u64,
         has_media: true,
         media: super::MediaSize::default(),
+        chain: None,
+        reasoning: super::RequestedReasoning::default(),
         answer: OutputModality::Text,
         terms,
         named_models: known.svg_authors()?,

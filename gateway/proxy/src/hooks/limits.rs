@@ -4,7 +4,6 @@
 //! `on_tight: clamp`, the response is limited to what is left. If a budget refuses the request, its
 //! free choices remain.
 
-use std::cell::LazyCell;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ use gateway_protocol::{ApiOperation, request};
 use pingora_core::protocols::http::ServerSession;
 use policy::{
     AdmissionDecision, AdmissionState, Admitted, Candidate, Choice, Dialect, ModelId, OnTight,
-    Rejection, Reservation, RouteDecision, Unit,
+    Reservation, RouteDecision,
 };
 
 use super::routing;
@@ -33,10 +32,6 @@ use crate::state::context::CallContext;
 use crate::state::request::{ModelRequest, ProxyRequest};
 use crate::state::request_error::{RequestError, until_disconnect};
 use gateway_protocol::limit_headers;
-
-/// A prompt is long if it exceeds a token limit divided by this number. Only for long prompts is the
-/// cached size of the conversation's last turn remembered.
-const LONG_PROMPT_PARTS: u64 = 16;
 
 /// Reserves the request's usage on its limits, and opens the `RequestAccount` that will settle it.
 pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequest) -> HookResult {
@@ -68,22 +63,7 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
         reserved_tokens = admitted.reservation.reserved_tokens().0,
         "a request is admitted"
     );
-    let clamp = profile.clamp;
-    let chosen = route.choices.get(admitted.chosen);
-    if chosen.is_some_and(|choice| clamp.of(call.live.policy.model(choice.model)).is_some()) {
-        call.services.metrics.governance().clamped();
-    }
-    let prompt = candidates
-        .get(admitted.chosen)
-        .map_or(0, |it| it.demand.prompt_tokens.0);
-    let is_long = admitted
-        .reservation
-        .limits()
-        .any(|limit| limit.id.unit == Unit::Tokens && prompt > limit.amount / LONG_PROMPT_PARTS);
     let details = AdmittedRequest {
-        conversation: is_long
-            .then(|| request.model.conversation(&call.live))
-            .flatten(),
         profile,
         model_requested: facts.model.clone(),
         stream: facts.stream,
@@ -104,7 +84,6 @@ pub(super) async fn reserve(session: &mut ServerSession, request: &mut ProxyRequ
     request.model.plan = Some(UpstreamPlan {
         choices: route.choices,
         first: admitted.chosen,
-        clamp,
     });
     Ok(Flow::Continue)
 }
@@ -190,6 +169,9 @@ async fn admit(
         if !Arc::ptr_eq(&routed_with, &estimate.call.live) {
             let route = routing::route(&estimate.call, request)?;
             estimate = Estimate::new(estimate.call, request, route).await?;
+        } else {
+            // The responses that have ended meanwhile may have cached this prompt, or shown the key's lengths.
+            estimate.candidates = estimate.estimate_demand();
         }
     }
 }
@@ -269,7 +251,9 @@ impl<'a> Estimate<'a> {
     fn estimate(&self, profile: &RequestProfile, choices: &[Choice]) -> Vec<Candidate> {
         let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
         let predictor = &self.call.services.predictor;
-        let candidate = |it: &Choice| demand::candidate(policy, predictor, key, profile, it.model);
+        let now = self.call.services.clock.now();
+        let candidate =
+            |it: &Choice| demand::candidate(policy, predictor, key, profile, it.model, now);
         let mut candidates = Vec::from_iter(choices.iter().map(candidate));
         let named = NamedModels {
             named: &self.facts.named_models,
@@ -329,9 +313,8 @@ impl<'a> Estimate<'a> {
     /// Reserves what the request needs. Lowers its output bound for limits with `on_tight: clamp`, but never
     /// below what the provider accepts. If a budget still refuses, only the free models are kept.
     fn reserve(&mut self, state: &AdmissionState) -> Reserved {
-        let (endpoint, body) = (self.call.endpoint, &self.request.body);
-        let stated = self.facts.max_output_tokens;
-        let least_of_body = LazyCell::new(|| request::min_output_tokens(endpoint, body, stated));
+        let (budget, stated) = (self.facts.reasoning.budget, self.facts.max_output_tokens);
+        let least_of_body = request::min_output_tokens(self.call.endpoint, budget, stated);
         loop {
             let now = self.call.services.clock.now();
             let key = &self.call.caller.key;
@@ -342,20 +325,11 @@ impl<'a> Estimate<'a> {
                     AdmissionDecision::Admit(admitted) => return Ok(admitted),
                     AdmissionDecision::Reject(rejection) => Box::new(rejection),
                 };
-            if rejection.is_provisional() {
-                return Err(rejection);
-            }
-            if self.confirm_cache(&rejection) {
-                if let Some(demand) = rejection.unmet_demand {
-                    demand.retract();
-                }
-                continue;
-            }
-            if rejection.has_other_choices {
+            if rejection.is_provisional() || rejection.has_other_choices {
                 return Err(rejection);
             }
             let clamps = rejection.on_tight == OnTight::Clamp;
-            let least = clamps.then(|| self.least_of_choices().max(*least_of_body));
+            let least = clamps.then(|| self.least_of_choices().max(least_of_body));
             let why = "a budget or a strict limit has no room for it";
             let (profile, candidates) = (&mut self.profile, &self.candidates);
             let narrow = |choices: &mut Vec<Choice>| {
@@ -370,37 +344,6 @@ impl<'a> Estimate<'a> {
             }
             self.candidates = self.estimate_demand();
         }
-    }
-
-    /// Lowers the estimated usage by the tokens that the conversation's last turn has left in the provider's
-    /// prompt cache, if that may make the request fit. Returns true if an estimate has changed.
-    fn confirm_cache(&mut self, rejection: &Rejection) -> bool {
-        let may_help = rejection.unit == Unit::Tokens
-            && rejection.enforcement == policy::Enforcement::Eventual
-            && rejection.reserved == 0;
-        let conversation = may_help.then(|| self.request.conversation(&self.call.live));
-        let Some(conversation) = conversation.flatten() else {
-            return false;
-        };
-        let (policy, services) = (&self.call.live.policy, &self.call.services);
-        let mut has_changed = false;
-        for Candidate { model, demand } in &mut self.candidates {
-            let user = demand::cache_user(policy, &self.call.caller.key, policy.model(*model));
-            let now = services.clock.now();
-            let cached = services
-                .predictor
-                .cache
-                .last_turn((&user, conversation), now);
-            // A prompt that is less than half as long as the last turn does not continue it.
-            if let Some(cached) = cached.filter(|it| it.0 / 2 <= demand.prompt_tokens.0)
-                && cached > demand.cached
-            {
-                self.profile
-                    .expect_cached(demand, policy.model(*model), cached);
-                has_changed = true;
-            }
-        }
-        has_changed
     }
 
     /// The reply for a refusal, with headers for the caller's other limits.

@@ -126,7 +126,7 @@ impl PromptRequest<'_> {
     /// Returns a number that is the same for all requests of a conversation, on every node.
     fn point(&self, prompt: &str, body: &JsonObject<'_>) -> u64 {
         let body = body.to_string();
-        let session = session(self.live, self.headers);
+        let session = session(self.live, |name| self.headers.get(name));
         let index = JsonIndex::new(body.as_bytes()).unwrap_or_default();
         let Some(conversation) = conversation(body.as_bytes(), &index, session) else {
             return rand::rng().random();

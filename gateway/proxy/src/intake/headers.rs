@@ -56,6 +56,10 @@ const PASSED_BACK: [&str; 15] = [
     "x-reasoning-included",
 ];
 
+/// The beginnings of the response headers that describe a subscription. They reach a client that has used its
+/// own, because Claude Code and Codex show from them how much of the plan is left.
+const OF_SUBSCRIPTION: [&str; 2] = ["anthropic-ratelimit-unified-", "x-codex-"];
+
 /// How a request is sent to one provider.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpstreamHeaderOptions<'a> {
@@ -169,13 +173,17 @@ fn copy_credential(client: &HeaderMap, users: &UserResolver, headers: &mut Heade
     any
 }
 
-/// The response headers that reach the client.
+/// The response headers that reach the client. `has_client_credential` is true if the provider got the
+/// client's own credential.
 pub(crate) fn towards_client(
     upstream: &HeaderMap,
+    has_client_credential: bool,
 ) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
-    upstream
-        .iter()
-        .filter(|(name, _)| PASSED_BACK.contains(&name.as_str()))
+    upstream.iter().filter(move |(name, _)| {
+        let is_of_subscription = |start: &&str| name.as_str().starts_with(start);
+        PASSED_BACK.contains(&name.as_str())
+            || has_client_credential && OF_SUBSCRIPTION.iter().any(is_of_subscription)
+    })
 }
 
 /// Returns the id that the provider gave the request, which its support staff will ask for.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gateway_protocol::coding_agent::CodingAgent;
 use gateway_telemetry::otlp::TraceContext;
 use http::Method;
 use pingora_core::protocols::http::ServerSession;
@@ -27,6 +28,8 @@ pub(crate) struct Origin {
     /// The client's address as a trusted load balancer reports it, or else the peer address.
     pub client: Option<IpAddr>,
     pub method: Method,
+    /// Set if the client is a coding agent that needs its own form of refusals.
+    pub agent: Option<CodingAgent>,
     /// The trace context of the request; `None` unless traces are exported.
     pub trace: Option<TraceContext>,
     pub timeline: Timeline,
@@ -62,6 +65,7 @@ impl Origin {
             request_id,
             record_id,
             method: session.req_header().method.clone(),
+            agent: CodingAgent::from_headers(headers),
             client: peer_address(session)
                 .map(|sender| services.trusted_proxies.client_of(sender, headers)),
             trace: services

@@ -4,18 +4,21 @@
 //! reservation. Admission and `tyr explain` use the same estimate. Nothing is reserved here.
 //!
 //! Example: a request has no `max_tokens`, and the model has no known maximum. Before the key's first
-//! response, the likely output is 1,024 tokens. The worst case is 8,192 tokens on eventual limits, and
+//! response, the likely output is 1,024 tokens. The worst case is 32,000 tokens on eventual limits, and
 //! 131,072 on strict ones. With `max_tokens: 500`, all three are 500.
 
 use std::hash::Hash;
+use std::sync::Arc;
 
 use gateway_config::live::LiveConfig;
-use gateway_protocol::request::{MediaSize, OutputModality, RequestFacts};
-use gateway_protocol::{ApiOperation, PriceTerms};
+use gateway_protocol::request::{
+    MediaSize, OutputModality, PromptChain, RequestFacts, RequestedReasoning,
+};
+use gateway_protocol::{ApiOperation, OutputBound, PriceTerms};
 use policy::{
-    BillingUnit, Candidate, CountedTokens, Demand, Dialect, MaxTokensRule, Model, ModelId, NanoUsd,
-    OutputPrediction, PerMillion, Price, Quota, Rates, Rejection, Snapshot, Tokens, Usage,
-    UsagePredictor, VirtualKey,
+    BillingUnit, Candidate, CountedTokens, Demand, Dialect, KnownPrefix, MaxTokensRule, Model,
+    ModelId, NanoUsd, OutputPrediction, PerMillion, Price, Quota, Rates, Rejection, Snapshot,
+    Timestamp, Tokens, Usage, UsagePredictor, VirtualKey,
 };
 
 use crate::limits::clamp::Clamp;
@@ -24,10 +27,18 @@ use crate::limits::tokenizer::{self, PromptCount};
 /// Predicted output of a response, in tokens, while none has been seen.
 pub(crate) const COLD_OUTPUT: u64 = 1024;
 
-/// The worst-case output, in tokens, that eventual limits assume for a request without an output bound,
-/// unless the key has had a longer response. The model's own maximum would make budgets refuse ordinary
+/// The tokens that an ordinary response stays below. Eventual limits assume no less for a request without
+/// an output bound, and lower no bound below it. The model's own maximum would make budgets refuse ordinary
 /// chats.
-const ASSUMED_OUTPUT: u64 = 8_192;
+const ORDINARY_OUTPUT: u64 = 8_192;
+
+/// The worst-case output, in tokens, that eventual limits assume for a key's first request without an output
+/// bound. It halves with each response, as the key shows how long its responses are.
+const UNTRIED_OUTPUT: u64 = 32_000;
+
+/// An output bound of at least this many tokens is a ceiling, which limits may lower. Clients choose such a
+/// bound because it is the model's maximum, and not because they expect a response of that length.
+const LOWEST_CEILING: u64 = 32_000;
 
 /// Longest response of a model without `max_output_tokens`, in tokens.
 pub(crate) const DEFAULT_MAX_OUTPUT: u64 = 131_072;
@@ -42,8 +53,11 @@ pub(crate) struct RequestProfile {
     pub media: MediaSize,
     /// The output bound that the request states for each response, in tokens.
     pub max_output_tokens: Option<u64>,
-    /// The lower output bounds that limits with `on_tight: clamp` have imposed.
+    /// The lower output bounds that limits have imposed.
     pub clamp: Clamp,
+    pub reasoning: RequestedReasoning,
+    /// The hashes of the prompt's prefixes, if it is long enough for a provider's cache.
+    pub chain: Option<Arc<PromptChain>>,
     /// Number of requested responses, at least 1.
     pub answers: u64,
     /// The tokens of the prompt in OpenAI's vocabulary, if they were counted.
@@ -67,6 +81,8 @@ impl RequestProfile {
     pub(crate) fn from_body(endpoint: ApiOperation, facts: &RequestFacts) -> Self {
         Self {
             max_output_tokens: facts.reserved_bound(),
+            reasoning: facts.reasoning,
+            chain: facts.chain.clone(),
             answers: facts.choices_n,
             has_media: facts.has_media,
             media: facts.media,
@@ -84,6 +100,8 @@ impl RequestProfile {
             prompt_bytes,
             max_output_tokens: None,
             clamp: Clamp::default(),
+            reasoning: RequestedReasoning::default(),
+            chain: None,
             answers: 1,
             counted: None,
             has_media: false,
@@ -106,7 +124,7 @@ impl RequestProfile {
                 ..it
             });
             *self = Self {
-                clamp: self.clamp,
+                clamp: std::mem::take(&mut self.clamp),
                 counted,
                 by_model: std::mem::take(&mut self.by_model),
                 ..own
@@ -157,7 +175,12 @@ impl RequestProfile {
     }
 
     /// Lowers the output bound to what the refusing limit has left. Returns false if the refusal stands.
-    pub(crate) fn clamp_output(&mut self, rejection: &Rejection, least: u64) -> bool {
+    pub(crate) fn clamp_output(
+        &mut self,
+        rejection: &Rejection,
+        least: u64,
+        floor: Option<u64>,
+    ) -> bool {
         let bound = |it: &Self| it.max_output_tokens.unwrap_or(DEFAULT_MAX_OUTPUT);
         let requested = self
             .by_model
@@ -165,7 +188,7 @@ impl RequestProfile {
             .map(|(_, it)| bound(it))
             .max()
             .unwrap_or(bound(self));
-        self.clamp.lower(rejection, requested, least)
+        self.clamp.lower(rejection, requested, least, floor)
     }
 
     /// The tokens that one response is likely to have. `predicted` comes from
@@ -181,7 +204,26 @@ impl RequestProfile {
         if self.max_output_tokens.is_some() {
             return most;
         }
-        most.min(ASSUMED_OUTPUT.max(predicted.map_or(0, |it| it.longest)))
+        let (longest, responses) = predicted.map_or((0, 0), |it| (it.longest, it.responses));
+        let untried = UNTRIED_OUTPUT >> responses.min(63);
+        most.min(ORDINARY_OUTPUT.max(longest).max(untried))
+    }
+
+    /// Returns the tokens to which a limit may lower each response; `None` if the request's bound is no
+    /// ceiling.
+    fn output_floor(&self, model: &Model, predicted: Option<OutputPrediction>) -> Option<u64> {
+        let stated = self.max_output_tokens?;
+        let bound = stated.min(model.max_output_tokens.unwrap_or(stated));
+        (bound >= LOWEST_CEILING && OutputBound::can_be_written(self.endpoint)).then(|| {
+            let after_reasoning = self.reasoning.budget.saturating_add(ORDINARY_OUTPUT);
+            after_reasoning.max(self.likely_output(model, predicted).saturating_mul(2))
+        })
+    }
+
+    /// The size of the prompt in bytes of text, with its audio, video and documents at four bytes a token.
+    pub(crate) fn prompt_size(&self, model: &Model) -> u64 {
+        let media = self.with_media(model, Tokens::ZERO);
+        self.prompt_bytes.saturating_add(media.0.saturating_mul(4))
     }
 
     /// The likely tokens of the prompt.
@@ -274,6 +316,9 @@ impl RequestProfile {
         demand.prompt_tokens = strict_prompt;
         demand.prompt_cost = highest_rates.cost(&usage(strict_prompt, 0));
         demand.output_price = highest_rates.output;
+        if let Some(floor) = self.output_floor(model, predicted) {
+            demand.ceiling = Some(demand.ceiling_above(floor.saturating_mul(responses)));
+        }
         demand
     }
 
@@ -286,6 +331,17 @@ impl RequestProfile {
             let saving = quote.rates.input.0.saturating_sub(quote.rates.cache_read.0);
             (demand.cached, demand.cache_saving) = (cached, PerMillion(saving));
         }
+    }
+
+    /// Records in `demand` that the provider is known to have cached these tokens of its prompt.
+    pub(crate) fn trust_cached(&self, demand: &mut Demand, model: &Model, tokens: Tokens) {
+        let rates = self.highest_rates(&model.price, demand.prompt_tokens);
+        let saving = Rates {
+            input: PerMillion(rates.input.0.saturating_sub(rates.cache_read.0)),
+            ..rates
+        };
+        let saving = saving.cost(&self.answer.usage(tokens.0, 0));
+        demand.known_prefix = KnownPrefix { tokens, saving };
     }
 
     /// Returns `demand` with the estimated prompt replaced by the one that the provider has reported.
@@ -317,6 +373,7 @@ impl RequestProfile {
         Demand {
             tokens: self.reserved_tokens(model, &likely),
             cached: Tokens::ZERO,
+            known_prefix: KnownPrefix::default(),
             cost: model.price.cost(&likely, self.terms.as_terms()),
             worst_tokens: tokens(demand.worst_tokens, demand.worst_output),
             worst_cost: cost(demand.worst_cost),
@@ -396,15 +453,23 @@ pub(crate) fn candidate(
     key: &VirtualKey,
     profile: &RequestProfile,
     id: ModelId,
+    now: Timestamp,
 ) -> Candidate {
     let model = snapshot.model(id);
     let dialect = snapshot.provider(model.provider).dialect;
     let predicted = predictor.output.predict(&key.name, &model.name);
     let prompt = profile.likely_prompt(model);
     let mut demand = profile.demand(model, dialect, predicted);
-    let cached = predictor
-        .cache
-        .predict(cache_user(snapshot, key, model), prompt);
+    let user = cache_user(snapshot, key, model);
+    let mut cached = predictor.cache.predict(&user, prompt);
+    if let Some(chain) = &profile.chain {
+        // Sizes stay comparable between turns, while the learned tokens per byte keep changing.
+        let known = predictor.cache.known_prefix(&user, chain.links(), now);
+        let size = profile.prompt_size(model);
+        cached = cached.max(prompt.share(known, size));
+        let of_worst_case = demand.prompt_tokens.share(known, size);
+        profile.trust_cached(&mut demand, model, of_worst_case);
+    }
     profile.expect_cached(&mut demand, model, cached);
     Candidate { model: id, demand }
 }

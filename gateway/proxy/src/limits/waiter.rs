@@ -1,12 +1,14 @@
 //! One request's wait in the queues of `wait_queue`: whether it waits, for how long, and its metrics.
 //!
 //! A request keeps its place and its first deadline when it gets a turn but still does not fit. It does
-//! not wait for a limit with a window that cannot have room before that deadline.
+//! not wait for a limit with a window that cannot have room before that deadline. While only the
+//! reservations of running requests are in its way, the queue may allow a longer wait.
 //!
 //! Example: a queue has a timeout of 10 s. A request gets a turn after 4 s, is rejected again, and waits
 //! for at most 6 s more. If its rate limit has no room for the next 30 s, it is refused at once.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_store::Phase;
 use policy::{LimitQueue, Rejection, Unit};
@@ -29,6 +31,8 @@ pub(crate) struct Waiter<'a> {
     services: &'a Services,
     began: Option<Instant>,
     until: Option<Instant>,
+    /// How long the request may wait from `began` on, beyond `until`, for its latest rejection.
+    extended_timeout: Duration,
     /// The `outcome` label of `tyr_queue_wait_seconds` that is recorded if the waiter is dropped now.
     outcome: &'static str,
     place: Option<QueuePlace<'a>>,
@@ -49,6 +53,7 @@ impl<'a> Waiter<'a> {
             services,
             began: None,
             until: None,
+            extended_timeout: Duration::ZERO,
             outcome: "refused",
             place: None,
         }
@@ -71,6 +76,15 @@ impl<'a> Waiter<'a> {
             (Unit::Concurrent, Some(_)) => WaitCause::OverShare,
             _ => WaitCause::NoRoom,
         };
+        // A request with other choices does not wait long: it only prefers the one that has its cache.
+        let is_extended = bounds.timeout_for_reservations > bounds.timeout
+            && rejection.is_due_to_reservations()
+            && !rejection.has_other_choices;
+        self.extended_timeout = if is_extended {
+            bounds.timeout_for_reservations
+        } else {
+            Duration::ZERO
+        };
         if cause == WaitCause::NoRoom {
             self.check_worth_waiting(rejection, bounds)?;
         }
@@ -90,14 +104,18 @@ impl<'a> Waiter<'a> {
         }
     }
 
+    fn deadline(&self, bounds: LimitQueue, now: Instant) -> Instant {
+        let extended = self.began.unwrap_or(now) + self.extended_timeout;
+        self.until.unwrap_or(now + bounds.timeout).max(extended)
+    }
+
     fn check_worth_waiting(
         &self,
         rejection: &Rejection,
         bounds: LimitQueue,
     ) -> Result<(), WaitError> {
-        let time_left = self.until.map_or(bounds.timeout, |until| {
-            until.saturating_duration_since(Instant::now())
-        });
+        let now = Instant::now();
+        let time_left = self.deadline(bounds, now).saturating_duration_since(now);
         if time_left.is_zero() {
             Err(WaitError::TimedOut)
         } else if !rejection.can_pass_within(time_left) {
@@ -131,7 +149,8 @@ impl<'a> Waiter<'a> {
         };
         let now = Instant::now();
         self.began.get_or_insert(now);
-        let until = *self.until.get_or_insert(now + bounds.timeout);
+        self.until.get_or_insert(now + bounds.timeout);
+        let until = self.deadline(bounds, now);
         let _waits = services.metrics.queued();
         // If the client disconnects, this future is dropped and this outcome is recorded.
         self.outcome = "client_gone";

@@ -139,8 +139,12 @@ fn decide(
         is_visible,
         &mut explanation.skipped,
     );
+    let position = *judged.verdict.outcome.as_ref().unwrap_or(&0);
+    if let (Ok(_), Some(candidate)) = (&judged.verdict.outcome, judged.candidates.get(position)) {
+        run.profile.clamp.by_reservation = run.ask(policy::preview_lowered_output, candidate);
+    }
     let choices = run.choices;
-    let chosen = choices.get(*judged.verdict.outcome.as_ref().unwrap_or(&0));
+    let chosen = choices.get(position);
     explanation.clamped_to = chosen.and_then(|it| run.profile.clamp.of(policy.model(it.model)));
     explanation.limits = shown_limits(&judged.verdict.common, is_visible);
     explanation.shares = own_shares(policy, key, &judged.verdict, now);
@@ -227,7 +231,7 @@ fn route(
         named: &[],
         terms: &NamedTerms::default(),
     };
-    let demand = |model| rule_demand::estimate(live, predictor, key, profile, named, model);
+    let demand = |model| rule_demand::estimate(live, predictor, key, profile, named, model, now);
     let call = policy::RouteRequest {
         demand: policy::DemandEstimator(&demand),
         headers: &headers,
@@ -252,9 +256,9 @@ fn check_limits(
     skipped: &mut Vec<ExplainedSkip>,
 ) -> Admission<AdmissionPreview> {
     let key = Arc::clone(&run.key);
-    let least = min_output_tokens(run.profile.endpoint, b"", None);
+    let (least, now) = (min_output_tokens(run.profile.endpoint, 0, None), run.now);
     let admission = run.admit(policy::preview, Some(least), |profile, model| {
-        let mut candidate = demand::candidate(&live.policy, predictor, &key, profile, model);
+        let mut candidate = demand::candidate(&live.policy, predictor, &key, profile, model, now);
         let named = NamedModels {
             named: &[],
             terms: &NamedTerms::default(),

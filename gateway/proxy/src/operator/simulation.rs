@@ -20,7 +20,7 @@ use policy::{
 
 use crate::limits::demand::RequestProfile;
 use crate::operator::dry_run::DryRun;
-use crate::provider::translate::is_prompt_too_long;
+use crate::provider::context_window;
 use crate::routing::provider_api::serves;
 use crate::routing::route_lookup::route_request;
 
@@ -300,17 +300,18 @@ impl<'a> RoutedRequest<'a> {
         let choice = &self.run.choices[index];
         let model = self.run.policy.model(choice.model);
         let has_alternative = index + 1 < self.run.choices.len();
-        let is_too_long =
-            |bytes| has_alternative && is_prompt_too_long(model, self.run.profile.endpoint, bytes);
-        let bytes = self.run.profile.prompt_bytes;
-        if is_too_long(bytes / 2) != is_too_long(bytes.saturating_mul(2)) {
+        let window = context_window::checked(model, self.run.profile.endpoint);
+        let is_too_long = |tokens| has_alternative && window.is_some_and(|window| tokens > window);
+        // The record has the count of the model that served it, whose tokenizer may differ.
+        let tokens = self.record.usage.prompt();
+        if is_too_long(tokens / 2) != is_too_long(tokens.saturating_mul(2)) {
             self.uncertainties.push(Uncertainty::PromptLength {
                 model: qualified_name(self.run.policy, model),
                 max_input_tokens: model.max_input_tokens,
             });
         }
         let provider = self.run.policy.provider(model.provider);
-        !is_too_long(bytes)
+        !is_too_long(tokens)
             && policy::credential(
                 provider,
                 &model.name,
@@ -378,12 +379,11 @@ fn candidate(
 ) -> Candidate {
     let model = policy.model(id);
     let dialect = policy.provider(model.provider).dialect;
-    let known = |likely| policy::OutputPrediction {
-        likely,
-        longest: likely,
-    };
+    let known = policy::OutputPrediction::exactly;
     let mut demand = profile.demand(model, dialect, profile.max_output_tokens.map(known));
-    profile.expect_cached(&mut demand, model, policy::Tokens(record.usage.cache_read));
+    let cached = policy::Tokens(record.usage.cache_read);
+    profile.expect_cached(&mut demand, model, cached);
+    profile.trust_cached(&mut demand, model, cached);
     Candidate { model: id, demand }
 }
 

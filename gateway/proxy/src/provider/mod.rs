@@ -1,6 +1,7 @@
 //! Sends an admitted request to providers, with translation, retries and failover.
 
 pub(crate) mod attempt;
+pub(crate) mod context_window;
 pub(crate) mod embedding_parts;
 pub(crate) mod forward;
 pub(crate) mod outcome;

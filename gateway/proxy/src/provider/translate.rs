@@ -26,8 +26,8 @@ use gateway_protocol::{ApiOperation, anthropic, gemini, request};
 use http::HeaderMap;
 use policy::{Capability, Choice, Dialect, Model};
 
-use crate::limits::clamp::Clamp;
 use crate::limits::output_bound::UnboundedBody;
+use crate::provider::context_window;
 use crate::provider::embedding_parts::EmbeddingParts;
 use crate::provider::parameters::{Omissions, fitting};
 use crate::routing::provider_api::{count_api, provider_dialect, provider_endpoint};
@@ -52,8 +52,6 @@ pub(crate) struct UpstreamPlan {
     pub choices: Vec<Choice>,
     /// The index of the first choice whose limits have room.
     pub first: usize,
-    /// The lower output bounds that limits with `on_tight: clamp` have imposed.
-    pub clamp: Clamp,
 }
 
 /// The parts of a request that all its attempts share.
@@ -109,15 +107,6 @@ pub(crate) struct ProviderRequest {
     pub(crate) hides_usage: bool,
     /// How to translate the response; `None` if it passes unmodified.
     pub(crate) translation: Option<Arc<ResponseTranslation>>,
-}
-
-/// Returns true if a prompt of this length should go to another choice than `model`.
-pub(crate) fn is_prompt_too_long(model: &Model, endpoint: ApiOperation, prompt_bytes: u64) -> bool {
-    model.checks_prompt_length
-        && endpoint != ApiOperation::Embeddings
-        && model
-            .max_input_tokens
-            .is_some_and(|most| model.estimate.estimate_strict(prompt_bytes).0 > most)
 }
 
 /// Refuses media and tools that the model is known not to take.
@@ -263,7 +252,7 @@ impl ProviderRequest {
 
 impl OutgoingRequest<'_> {
     /// Returns the API in which the provider serves this request or, for a token count, the counted request.
-    fn provider_endpoint(&self, destination: Destination<'_>) -> ApiOperation {
+    pub(crate) fn provider_endpoint(&self, destination: Destination<'_>) -> ApiOperation {
         provider_endpoint(self.endpoint.counted(), self.body, destination)
     }
 
@@ -308,7 +297,8 @@ impl OutgoingRequest<'_> {
             }
         } else {
             // Boxed, so that the futures of other requests stay small.
-            Box::pin(self.translate(ctx, endpoint, destination, omitted)).await?
+            let clamp = account.request.profile.clamp.of(model);
+            Box::pin(self.translate(ctx, endpoint, destination, clamp, omitted)).await?
         };
         if is_native {
             request
@@ -363,6 +353,7 @@ impl OutgoingRequest<'_> {
         ctx: &RequestContext,
         to: ApiOperation,
         destination: Destination<'_>,
+        clamp: Option<u64>,
         omitted: Omissions,
     ) -> Result<ProviderRequest, TranslationError> {
         let Destination {
@@ -387,7 +378,7 @@ impl OutgoingRequest<'_> {
             base_model: model.base_model.to_string(),
             max_output_tokens: model.max_output_tokens,
             profile: *profile,
-            clamp: self.plan.clamp.of(model),
+            clamp,
             omitted,
             caller: self.caller(ctx, request),
         };
@@ -415,7 +406,11 @@ impl OutgoingRequest<'_> {
     /// Refuses a request that the model is known not to serve, even if it needs no translation.
     pub(crate) async fn check_model(&self, to: Destination<'_>) -> Result<(), TranslationError> {
         let model = to.model;
-        if is_prompt_too_long(model, self.endpoint, self.facts.prompt_bytes) {
+        if let Some(context) = context_window::checked(model, self.endpoint)
+            && context_window::excess(self.body, self.facts, context)
+                .await
+                .is_some()
+        {
             return Err(TranslationError::Unsupported {
                 field: "messages".to_owned(),
                 reason: "the prompt is too long".to_owned(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use gateway_protocol::ErrorReason;
+use gateway_protocol::coding_agent::CodingAgent;
 use gateway_protocol::request::RequestBodyError;
 use gateway_protocol::{ClientProtocol, ErrorBody, header_text};
 use http::StatusCode;
@@ -76,6 +77,8 @@ pub(crate) struct ErrorReply {
     pub extra_headers: Vec<(HeaderName, String)>,
     /// Overrides the HTTP status that `reason` would select.
     pub status: Option<u16>,
+    /// Overrides the error type and code that `reason` would select.
+    pub kind_and_code: Option<&'static (&'static str, &'static str)>,
     /// True if the connection must be closed after the reply.
     pub close: bool,
 }
@@ -102,6 +105,7 @@ impl ErrorReply {
             refusing_limit: None,
             extra_headers: Vec::new(),
             status: None,
+            kind_and_code: None,
             close: false,
         }
     }
@@ -139,6 +143,10 @@ impl ErrorReply {
             }
             (RejectionKind::TooLargeForLimit { .. }, _) => {
                 (ErrorReason::LargerThanLimit, Some(false))
+            }
+            // Clients take a billing error as final, so it is only for money that is really spent.
+            (RejectionKind::Budget, _) if rejection.is_due_to_reservations() => {
+                (ErrorReason::RateLimited, Some(true))
             }
             (RejectionKind::Budget, _) => (ErrorReason::BudgetSpent, Some(false)),
             (RejectionKind::RateLimit, _) => (ErrorReason::RateLimited, Some(true)),
@@ -182,6 +190,26 @@ impl ErrorReply {
         reply
     }
 
+    /// Returns this reply in the form on which `agent` stops and shows the message; `None` unless it is the
+    /// final refusal of a limit.
+    pub(crate) fn for_agent(&self, agent: CodingAgent) -> Option<Self> {
+        let is_budget = self.reason == ErrorReason::BudgetSpent;
+        let is_far = self.retry_after.is_some_and(|wait| wait > WAIT_MAX);
+        if self.limit.is_none() || !(is_budget || is_far || self.should_retry == Some(false)) {
+            return None;
+        }
+        let form = agent.final_refusal(is_budget, &self.message);
+        let mut reply = Self {
+            retry_after: None,
+            should_retry: Some(false),
+            status: self.status.or(form.status),
+            kind_and_code: form.kind_and_code,
+            ..self.clone()
+        };
+        reply.extra_headers.extend(form.headers);
+        Some(reply)
+    }
+
     /// Adds up to 2 s at random to a long `retry-after`. Usage leaves a window in steps, so clients would
     /// otherwise retry together, and most would be refused again.
     pub(crate) fn add_jitter(&mut self) {
@@ -201,6 +229,9 @@ impl ErrorReply {
     /// The error body in `protocol`.
     pub(crate) fn body(&self, protocol: ClientProtocol, request_id: &str) -> Bytes {
         let (_, kind, code) = protocol.error(self.reason);
+        let (kind, code) = self
+            .kind_and_code
+            .map_or((kind, code), |&(kind, code)| (kind, Some(code)));
         let value = protocol.error_body(&ErrorBody {
             status: self.status(protocol).as_u16(),
             message: &self.message,

@@ -45,7 +45,8 @@ pub(crate) fn relayed_head(
             value.clone()
         }
     };
-    for (name, value) in headers::towards_client(&parts.headers) {
+    let has_client_credential = account.is_some_and(|account| account.has_client_credential);
+    for (name, value) in headers::towards_client(&parts.headers, has_client_credential) {
         head.append(name.clone(), own(value));
     }
     if let Some(id) = headers::upstream_request_id(&parts.headers) {
@@ -261,8 +262,9 @@ pub(crate) fn error_parts(
     account: Option<&RequestAccount>,
     reply: &ErrorReply,
 ) -> (Option<ResponseHeader>, Bytes) {
+    let for_agent = ctx.origin.agent.and_then(|agent| reply.for_agent(agent));
+    let reply = for_agent.as_ref().unwrap_or(reply);
     let mut extra = reply.headers();
-
     if reply.reason == crate::reply::error_reply::ErrorReason::Unauthenticated
         && ctx.protocol == ClientProtocol::OpenAi
     {

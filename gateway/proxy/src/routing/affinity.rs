@@ -5,25 +5,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use gateway_config::live::LiveConfig;
+use gateway_protocol::coding_agent;
 use gateway_protocol::json_index::{JsonIndex, RawJson};
-use http::{HeaderMap, HeaderValue};
+use gateway_protocol::request::PromptChain;
+use http::HeaderValue;
 use policy::Timestamp;
 use sha2::{Digest, Sha256};
 
-/// The fields that begin a prompt, and those with its messages, in any protocol.
-const INSTRUCTIONS: [&str; 5] = [
-    "instructions",
-    "system",
-    "systemInstruction",
-    "system_instruction",
-    "prompt",
-];
-const MESSAGES: [&str; 3] = ["messages", "contents", "input"];
-
-/// Most messages that identify a conversation.
-const FIRST_MAX: usize = 64;
-
-/// More requests a minute on one node are no conversation, but a job that shares a key or an opening.
+/// More requests a minute from one agent on one node are no conversation, but a job that shares a key or an opening.
 const MAX_RATE: u64 = 30;
 /// A count that is halved at this interval peaks at the rate per minute.
 const HALF_LIFE_MS: u64 = 30_000;
@@ -52,19 +41,23 @@ impl Default for ConversationRates {
 
 impl ConversationRates {
     /// Counts a request, and returns its conversation; `None` if it should be spread by weight.
+    /// `chain` is the prompt's, unless it has none.
     pub(crate) fn classify(
         &self,
-        body: &[u8],
-        index: &JsonIndex,
+        body: RawJson<'_>,
+        chain: Option<&PromptChain>,
         session: Option<&HeaderValue>,
+        agent: Option<&HeaderValue>,
         now: Timestamp,
     ) -> Option<Conversation> {
-        let body = index.root(body)?;
-        let is_first_turn = is_first_turn(body);
+        let is_first_turn = chain.is_none_or(|chain| chain.is_first_turn);
         let is_calm = |earlier: Option<u64>| earlier.is_none_or(|count| count < MAX_RATE);
-        let stated = stated_hash(body, session).filter(|hash| is_calm(self.count(*hash, now)));
+        // Each subagent has its own count. Together they exceed the rate, and still share a cache.
+        let agent = agent.map_or(0, |agent| hash_of([b"agent".as_slice(), agent.as_bytes()]));
+        let stated = stated_hash(body, session);
+        let stated = stated.filter(|hash| is_calm(self.count(hash ^ agent, now)));
         let hash = stated.or_else(|| {
-            let hash = opening_hash(body)?;
+            let hash = chain?.opening;
             let earlier = self.count(hash, now);
             // Tests and probes repeat one request, and expect the weights to apply.
             let is_repeated = is_first_turn && earlier.is_some();
@@ -88,13 +81,15 @@ impl ConversationRates {
     }
 }
 
-/// Returns the first header of the request that a provider has as its `session_header`.
-pub(crate) fn session<'a>(live: &LiveConfig, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
-    let mut names = live
-        .upstreams
-        .iter()
-        .filter_map(|it| it.config.session_header.as_ref());
-    names.find_map(|name| headers.get(name))
+/// Returns the session of a request: the first header that a provider has as its `session_header`, or else
+/// the session of a coding agent. `header` looks up a request header.
+pub(crate) fn session<T>(live: &LiveConfig, header: impl Fn(&str) -> Option<T>) -> Option<T> {
+    let upstreams = live.upstreams.iter();
+    let names = upstreams.filter_map(|it| it.config.session_header.as_ref());
+    let mut names = names.peekable();
+    names.peek()?;
+    let configured = names.find_map(|name| header(name.as_str()));
+    configured.or_else(|| coding_agent::session_id(header))
 }
 
 /// Returns a number for the conversation: by the client's cache key, else by its session
@@ -105,7 +100,7 @@ pub(crate) fn conversation(
     session: Option<&HeaderValue>,
 ) -> Option<u64> {
     let body = index.root(body)?;
-    stated_hash(body, session).or_else(|| opening_hash(body))
+    stated_hash(body, session).or_else(|| Some(PromptChain::new(body)?.opening))
 }
 
 fn stated_hash(body: RawJson<'_>, session: Option<&HeaderValue>) -> Option<u64> {
@@ -113,11 +108,6 @@ fn stated_hash(body: RawJson<'_>, session: Option<&HeaderValue>) -> Option<u64> 
         .field("prompt_cache_key")
         .map(|key| key.get().as_bytes());
     Some(hash_of([key.or(session.map(HeaderValue::as_bytes))?]))
-}
-
-fn opening_hash(body: RawJson<'_>) -> Option<u64> {
-    let start = prompt_start(body);
-    (!start.is_empty()).then(|| hash_of(start))
 }
 
 /// Returns the number of the conversation that these texts identify.
@@ -129,121 +119,5 @@ pub(crate) fn hash_of(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 
     first.fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The JSON of all that comes before the first response.
-fn prompt_start(body: RawJson<'_>) -> Vec<&str> {
-    let mut values: Vec<_> = INSTRUCTIONS
-        .iter()
-        .filter_map(|it| body.field(it))
-        .collect();
-    for messages in MESSAGES.iter().filter_map(|it| body.field(it)) {
-        if !messages.get().starts_with('[') {
-            values.push(messages);
-        }
-        for message in messages.items().take(FIRST_MAX) {
-            values.push(message);
-            if message
-                .field("role")
-                .is_some_and(|it| it.get() == "\"user\"")
-            {
-                break;
-            }
-        }
-    }
-    values
-        .into_iter()
-        .map(RawJson::get)
-        .filter(|text| *text != "\"\"")
-        .collect()
-}
-
-/// Returns true if the prompt has no earlier response.
-fn is_first_turn(body: RawJson<'_>) -> bool {
-    let lists = MESSAGES.iter().filter_map(|name| body.field(name));
-    let mut messages = lists.flat_map(|it| it.items().take(FIRST_MAX));
-    messages.all(|it| {
-        it.field("role")
-            .is_some_and(|role| !matches!(role.get(), "\"assistant\"" | "\"model\""))
-    })
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn of(body: &str, session: Option<&str>) -> u64 {
-        let session = session.map(|session| session.parse().expect("a value"));
-        conversation(
-            body.as_bytes(),
-            &JsonIndex::new(body.as_bytes()).unwrap(),
-            session.as_ref(),
-        )
-        .expect("an object")
-    }
-
-    #[test]
-    fn jobs_and_repeated_requests_are_no_conversations() {
-        let rates = ConversationRates::default();
-        let classify = |body: &str, second: u64| {
-            let index = JsonIndex::new(body.as_bytes()).unwrap();
-            let found = rates.classify(body.as_bytes(), &index, None, Timestamp(second * 1_000));
-            found.map(|it| it.hash)
-        };
-        let first = r#"{"messages":[{"role":"user","content":"a"}]}"#;
-        let later = r#"{"messages":[{"role":"user","content":"a"},{"role":"assistant"}]}"#;
-        let hash = Some(of(first, None));
-        assert_eq!([classify(first, 0), classify(first, 600)], [hash, None]);
-        assert!((0..200).all(|turn| classify(later, 1_000 + 3 * turn) == hash));
-        let of_job = (0..100).filter_map(|_| classify(later, 3_000));
-        assert_eq!(of_job.count(), 30);
-        assert_eq!(classify(later, 3_090), hash);
-        // Conversations that share a busy key keep their own places.
-        let keyed = |number| format!(r#"{{"prompt_cache_key":"job","input":"{number}"}}"#);
-        let hashes = (0..100).filter_map(|number| classify(&keyed(number), 0));
-        assert_eq!(std::collections::BTreeSet::from_iter(hashes).len(), 1 + 70);
-    }
-
-    #[test]
-    fn later_turns_belong_to_the_same_conversation() {
-        for (first, next, other) in [
-            (
-                r#"{"messages":[{"role":"system","content":"s"},{"role":"user","content":"a"}]}"#,
-                r#"{"messages":[{"role":"system","content":"s"},{"role":"user","content":"a"},
-                    {"role":"assistant","content":"b"},{"role":"user","content":"c"}],"n":1}"#,
-                r#"{"messages":[{"role":"system","content":"s"},{"role":"user","content":"b"}]}"#,
-            ),
-            (
-                r#"{"system":"s","messages":[{"role":"user","content":"a"}]}"#,
-                r#"{"max_tokens":1,"system":"s","messages":[{"role":"user","content":"a"},{}]}"#,
-                r#"{"system":"t","messages":[{"role":"user","content":"a"}]}"#,
-            ),
-            (
-                r#"{"instructions":"s","input":[{"role":"user","content":"a"}]}"#,
-                r#"{"instructions":"s","input":[{"role":"user","content":"a"},{"type":"x"}]}"#,
-                r#"{"instructions":"s","input":"a"}"#,
-            ),
-            (
-                r#"{"contents":[{"role":"user","parts":[{"text":"a"}]}]}"#,
-                r#"{"contents":[{"role":"user","parts":[{"text":"a"}]},{"role":"model"}]}"#,
-                r#"{"contents":[{"role":"user","parts":[{"text":"b"}]}]}"#,
-            ),
-        ] {
-            assert_eq!(of(first, None), of(next, None), "{first}");
-            assert_ne!(of(first, None), of(other, None), "{first}");
-            assert_eq!(of(first, Some("one")), of(other, Some("one")), "{first}");
-            assert_ne!(of(first, Some("one")), of(first, Some("two")), "{first}");
-        }
-        let keyed = r#"{"prompt_cache_key":"k","input":"a"}"#;
-        let same = r#"{"input":"b","prompt_cache_key":"k"}"#;
-        assert_eq!(of(keyed, Some("one")), of(same, Some("two")));
-        for nothing in [r#"{"model":"m"}"#, r#"{"messages":[],"input":""}"#] {
-            assert_eq!(
-                conversation(
-                    nothing.as_bytes(),
-                    &JsonIndex::new(nothing.as_bytes()).unwrap(),
-                    None
-                ),
-                None
-            );
-        }
-    }
-}
+mod tests;

@@ -198,7 +198,8 @@ pub(crate) fn add_demand(
         profile.terms.read_speed(speed);
     }
     let output = [
-        profile.worst_output(model, None),
+        // Responses of additional models are never learned, so they could never earn a lower assumption.
+        profile.worst_output(model, Some(policy::OutputPrediction::exactly(0))),
         profile.most_output(model),
     ];
     let output = output.map(|tokens| tokens.max(terms.max_tokens));

@@ -4,7 +4,7 @@ use gateway_config::live::LiveConfig;
 use gateway_content::parameters::Stage;
 use gateway_protocol::request::{RequestFacts, read_facts};
 use gateway_protocol::{ApiOperation, PriceTerms};
-use policy::{Demand, ModelId, UsagePredictor, VirtualKey};
+use policy::{Demand, ModelId, Timestamp, UsagePredictor, VirtualKey};
 use serde_json::json;
 
 use crate::limits::demand::{self, RequestProfile};
@@ -33,7 +33,15 @@ pub(crate) fn of_profile(
         terms: &facts.named_terms,
     };
     let (predictor, key) = (&call.services.predictor, &call.caller.key);
-    estimate(&call.live, predictor, key, profile, named, model)
+    estimate(
+        &call.live,
+        predictor,
+        key,
+        profile,
+        named,
+        model,
+        call.started_at,
+    )
 }
 
 /// Estimates a request's tokens and cost at `model` as admission does, but without reading the body again.
@@ -44,10 +52,11 @@ pub(crate) fn estimate(
     profile: &RequestProfile,
     named: NamedModels<'_>,
     model: ModelId,
+    now: Timestamp,
 ) -> Demand {
     let changed = with_parameters(live, profile, model);
     let profile = changed.as_ref().unwrap_or(profile);
-    let mut demand = demand::candidate(&live.policy, predictor, key, profile, model).demand;
+    let mut demand = demand::candidate(&live.policy, predictor, key, profile, model, now).demand;
     named_models::add_demand(live, live.policy.model(model), named, profile, &mut demand);
     demand
 }

@@ -1,11 +1,10 @@
 //! The state that Pingora passes from one phase of a request to the next.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use gateway_config::live::LiveConfig;
-use gateway_protocol::ApiOperation;
-use gateway_protocol::request::{PathModel, RequestFacts};
+use gateway_protocol::request::{PathModel, PromptChain, RequestFacts};
+use gateway_protocol::{ApiOperation, coding_agent};
 use http::HeaderMap;
 use policy::RouteDecision;
 
@@ -94,12 +93,6 @@ impl ProxyRequest {
 }
 
 impl ModelRequest {
-    /// Returns a hash that all requests of this request's conversation share.
-    pub(crate) fn conversation(&self, live: &LiveConfig) -> Option<u64> {
-        let session = affinity::session(live, &self.headers);
-        affinity::conversation(&self.body, &self.facts.as_ref()?.index, session)
-    }
-
     /// Returns the conversation that keeps the request at one upstream. Only the first call classifies it.
     pub(crate) fn find_affinity(&self, call: &CallContext) -> Option<Conversation> {
         *self.affinity.get_or_init(|| {
@@ -109,11 +102,15 @@ impl ModelRequest {
             {
                 return None;
             }
-            let session = affinity::session(&call.live, &self.headers);
-            let (index, services) = (&self.facts.as_ref()?.index, &call.services);
-            services
-                .conversations
-                .classify(&self.body, index, session, services.clock.now())
+            let session = affinity::session(&call.live, |name| self.headers.get(name));
+            let agent = session.and_then(|_| coding_agent::agent_id(&self.headers));
+            let facts = self.facts.as_ref()?;
+            let body = facts.index.root(&self.body)?;
+            // A short prompt is hashed only here, where several upstreams make that worth its cost.
+            let chain = facts.chain.clone();
+            let chain = chain.or_else(|| PromptChain::new(body).map(Arc::new));
+            let (rates, now) = (&call.services.conversations, call.services.clock.now());
+            rates.classify(body, chain.as_deref(), session, agent, now)
         })
     }
 

@@ -5,6 +5,10 @@ use crate::counter::CounterTable;
 use crate::limit::LimitQueue;
 use crate::testing::candidates;
 
+const CONFIRMED: ClaimOutcome = ClaimOutcome::Confirmed {
+    contended: Vec::new(),
+};
+
 fn of_three_nodes(limits: &[(&'static str, &[&str])]) -> World {
     let table = Arc::new(CounterTable::tracking());
     table.set_nodes(3);
@@ -100,7 +104,7 @@ fn one_claim_has_all_eventual_limits_of_a_request_and_reserves_nothing() {
     let amounts = Vec::from_iter(needs.iter().map(|it| (it.limit, it.amount)));
     assert_eq!(amounts, [(1, 1), (9_000, 150)]);
     assert_eq!(world.levels(NOW), [(0, 0); 3]);
-    for outcome in [ClaimOutcome::Confirmed, ClaimOutcome::Unanswered] {
+    for outcome in [CONFIRMED, ClaimOutcome::Unanswered] {
         let state = claim(&world, |_| outcome.clone());
         let _running = admitted(ask(&world, &state));
         assert!(!rejected(ask(&world, &state)).is_provisional());
@@ -157,7 +161,7 @@ fn peers_are_asked_once_if_only_their_reservations_fill_a_limit() {
             "{limit}"
         );
         if is_asked {
-            let state = claim(&world, |_| ClaimOutcome::Confirmed);
+            let state = claim(&world, |_| CONFIRMED);
             assert!(!rejected(ask(&world, &state)).is_provisional());
         }
     }
@@ -166,7 +170,7 @@ fn peers_are_asked_once_if_only_their_reservations_fill_a_limit() {
 #[test]
 fn a_conversation_stays_with_its_first_choice_while_only_reservations_fill_it() {
     let timeout = Duration::from_secs(5);
-    let queue = |it: &mut crate::Limit| it.queue = Some(LimitQueue { max: 9, timeout });
+    let queue = |it: &mut crate::Limit| it.queue = Some(LimitQueue::new(9, timeout));
     let world = World::changed(&[("openai", &["200 tokens/1m"])], queue);
     let staying = AdmissionState {
         stays_with_cache: true,

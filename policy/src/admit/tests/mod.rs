@@ -30,15 +30,16 @@ fn refusals_name_the_limit() {
     check(
         &["9 requests/1m", "400 tokens/1h"],
         2,
-        "virtual key 'demo': limit of 400 tokens per 1h has 100 left and this request needs 150 \
-         (0 used, 300 reserved), resets at 2026-11-22T21:44:00Z",
+        "virtual key 'demo': running requests have reserved the rest of the limit of 400 tokens per 1h, \
+         and this request needs 150 (0 used, 300 reserved), resets at 2026-11-22T21:44:00Z",
         "virtual_key/demo/tokens/1h",
         3_640_000,
     );
     check(
         &["3.5 usd/1d"],
         2,
-        "virtual key 'demo': budget of $3.50 per 1d has $0.50 left and this request needs $1.50 \
+        "virtual key 'demo': running requests have reserved the rest of the budget of $3.50 per 1d, \
+         and this request needs $1.50 \
          ($0.00 used, $3.00 reserved), resets at 2026-11-23T00:00:00Z",
         "virtual_key/demo/usd/1d",
         11_800_000,

@@ -101,7 +101,7 @@ fn a_denied_lease_makes_the_rejection_final_and_names_the_cause() {
     let world = leasing(&[("key", &["900 tokens/1h strict"])]);
     let left = demand().prompt_tokens.0 + 7;
     for (cause, max_tokens, words) in [
-        (None, Some(7), "left and this request needs"),
+        (None, Some(7), "and this request needs"),
         (Some(NodeRefusal::Stranded), Some(7), "`tyr cluster forget`"),
         (
             Some(NodeRefusal::LeasedElsewhere),

@@ -178,3 +178,58 @@ proptest! {
         prop_assert!(world.levels(NOW)[0].0 <= (1_000 + largest.max(100)) * CENT);
     }
 }
+
+/// A turn whose prompt costs $1 without its cache, and 5 cents with it. It has 100,000 tokens.
+fn known_turn() -> Demand {
+    let prefix = crate::KnownPrefix {
+        tokens: Tokens(99_000),
+        saving: NanoUsd(95 * CENT),
+    };
+    Demand {
+        tokens: Tokens(100_000).into(),
+        worst_tokens: Tokens(100_000).into(),
+        cached: prefix.tokens,
+        cache_saving: PerMillion(10 * 100 * CENT),
+        known_prefix: prefix,
+        ..costing(100, 100)
+    }
+}
+
+#[test]
+fn a_known_prefix_needs_no_slack_but_saves_at_most_a_budget() {
+    let unknown = Demand {
+        known_prefix: crate::KnownPrefix::default(),
+        ..known_turn()
+    };
+    for (limit, demand, served) in [
+        ("50000 tokens/1m", known_turn(), 50),
+        ("50000 tokens/1m", unknown, 1),
+        // The budget, its slack and the trusted savings pay for $10.50 of uncached prompts.
+        ("5 usd/1d", known_turn(), 10),
+        ("5 usd/1d", unknown, 5),
+        ("5 usd/1d strict", known_turn(), 5),
+    ] {
+        let world = World::new(&[("key", &[limit])]);
+        assert_eq!(fill(&world, &demand).len(), served, "{limit}");
+        assert_eq!(
+            fill(&world, &demand).len(),
+            served,
+            "{limit} returns its savings"
+        );
+    }
+}
+
+#[test]
+fn a_longer_response_keeps_the_saving_of_its_prefix_and_a_failover_loses_it() {
+    let world = World::new(&[("key", &["500000 tokens/1m"])]);
+    let mut running = admitted(world.ask(&known_turn()));
+    let grown = Tokens(100_256).into();
+    running.top_up(grown, NanoUsd::ZERO, NOW).unwrap();
+    assert_eq!(world.levels(NOW), [(0, 1_256)]);
+    let elsewhere = Demand {
+        known_prefix: crate::KnownPrefix::default(),
+        ..known_turn()
+    };
+    running.reserve_attempt(&elsewhere, NOW).unwrap();
+    assert_eq!(world.levels(NOW), [(0, 100_000)]);
+}

@@ -30,11 +30,25 @@ fn percent(world: &World, choices: &[ModelId], unit: Unit, demand: DemandEstimat
 /// `expected` for a request open to `choices`.
 #[track_caller]
 fn check(limits: &[(&'static str, &[&str])], used: &[u64], choices: &[ModelId], expected: f64) {
-    for settled in [true, false] {
-        let world = World::new(limits);
-        fill(&world, used, settled);
-        let found = percent(&world, choices, Unit::Tokens, DemandEstimator::default());
-        assert_eq!(found, expected, "{limits:?}");
+    let world = World::new(limits);
+    fill(&world, used, true);
+    let found = percent(&world, choices, Unit::Tokens, DemandEstimator::default());
+    assert_eq!(found, expected, "{limits:?}");
+}
+
+#[test]
+fn running_requests_count_only_on_limits_of_requests() {
+    for (limit, reserved, expected) in [
+        ("10 requests/1m", 9, 90.0),
+        ("1000 tokens/1m", 1_000, 0.0),
+        ("10 usd/1d", 10_000_000_000, 0.0),
+        ("10 usd/1d strict", 10_000_000_000, 0.0),
+    ] {
+        let world = World::new(&[("key", &[limit])]);
+        fill(&world, &[reserved], false);
+        let unit = world.limits().next().unwrap().id.unit;
+        let found = percent(&world, &CHOICES, unit, DemandEstimator(&|_| demand()));
+        assert_eq!(found, expected, "{limit}");
     }
 }
 

@@ -66,6 +66,12 @@ pub(super) struct Decision {
     pub(super) is_late: bool,
 }
 
+impl Decision {
+    pub(super) fn is_confirmed(&self) -> bool {
+        matches!(self.outcome, ClaimOutcome::Confirmed { .. })
+    }
+}
+
 /// The running sums of one counter while claims are decided in stamp order.
 #[derive(Clone, Copy)]
 struct Tally {
@@ -267,7 +273,7 @@ impl ClaimBook {
             if let Some(waiting) = waiting.filter(|it| node == self.me && is_due(stamp, it)) {
                 let own = claim.amounts.iter().map(|(slot, _)| tallies[slot]);
                 if let Some(decision) = waiting.decide(own, stamp <= answered, now.mono) {
-                    let is_denied = decision.outcome != ClaimOutcome::Confirmed;
+                    let is_denied = !decision.is_confirmed();
                     decisions.push((stamp, decision));
                     if is_denied {
                         continue;
@@ -281,7 +287,7 @@ impl ClaimBook {
         }
         let conclude = |(stamp, decision): (u64, Decision)| {
             match decision.outcome {
-                ClaimOutcome::Confirmed => drop(self.waiting.remove(&stamp)),
+                ClaimOutcome::Confirmed { .. } => drop(self.waiting.remove(&stamp)),
                 _ => drop(self.remove(stamp, self.me, counters)),
             }
             decision
@@ -315,10 +321,19 @@ impl Waiting {
         let fits = |(need, free, older): (&ClaimNeed, u64, u64)| {
             older == 0 || older.saturating_add(need.most) <= free
         };
+        let confirmation = || {
+            let contended = limits.clone().filter(|(.., older)| *older > 0);
+            let left = |(need, free, older): (&ClaimNeed, u64, u64)| {
+                (Arc::clone(&need.counter), free.saturating_sub(older))
+            };
+            ClaimOutcome::Confirmed {
+                contended: contended.map(left).collect(),
+            }
+        };
         let (outcome, is_late) = match denial(false) {
             Some(denial) => (denial, !is_answered),
-            None if limits.clone().all(fits) => (ClaimOutcome::Confirmed, !is_answered),
-            None if now >= self.deadline => (denial(true).unwrap_or(ClaimOutcome::Confirmed), true),
+            None if limits.clone().all(fits) => (confirmation(), !is_answered),
+            None if now >= self.deadline => (denial(true).unwrap_or_else(confirmation), true),
             None => return None,
         };
         Some(Decision {

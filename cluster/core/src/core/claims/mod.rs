@@ -21,7 +21,7 @@ mod peers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use policy::{ClaimNeed, ClaimOutcome, MAX_CLAIM_WAIT};
+use policy::{ClaimNeed, MAX_CLAIM_WAIT};
 
 use self::book::ClaimBook;
 use self::peers::ClaimPeers;
@@ -170,7 +170,7 @@ impl Core {
         for decision in claims.book.decide(answered, now, &mut self.counter_sync) {
             if decision.is_late {
                 self.local.figures.claims_unconfirmed += 1;
-                if decision.outcome == ClaimOutcome::Confirmed {
+                if decision.is_confirmed() {
                     claims.inexact_until = now.mono + INEXACT_FOR;
                 }
             }

@@ -135,6 +135,13 @@ impl ActiveRequest {
         }
     }
 
+    /// Returns true if this overdue attempt suggests that its model hangs: the model has served no other
+    /// request meanwhile, and has never needed nearly as long.
+    pub fn is_unusually_late(&self, now: Instant) -> bool {
+        let model = self.scope.model.as_ref();
+        model.is_some_and(|model| self.endpoint.overdue.is_unusual(model, self.began, now))
+    }
+
     /// Records a success as soon as the model begins to respond, so that a circuit breaker need not wait for
     /// the end of a long stream to close. A failure may still follow. Only the first call has an effect.
     pub fn succeeded(&mut self) {

@@ -76,6 +76,14 @@ impl OverdueAttempts {
         }
     }
 
+    /// Returns true if the model has had no success since the attempt that `began` then became overdue, and
+    /// that attempt has waited twice as long as any that succeeded.
+    pub(super) fn is_unusual(&self, model: &str, began: Instant, now: Instant) -> bool {
+        self.models.lock().get(model).is_some_and(|waits| {
+            waits.began.contains(&began) && began + 2 * waits.longest_success <= now
+        })
+    }
+
     fn update(&self, model: &str, change: impl FnOnce(&mut ModelWaits)) {
         if let Some(waits) = self.models.lock().get_mut(model) {
             change(waits);

@@ -93,7 +93,9 @@ fn only_listed_headers_come_back() {
         ("set-cookie", "a=b"),
         ("openai-processing-ms", "12"),
     ]);
-    let names: Vec<_> = towards_client(&upstream).map(|(n, _)| n.as_str()).collect();
+    let names: Vec<_> = towards_client(&upstream, false)
+        .map(|(n, _)| n.as_str())
+        .collect();
     assert_eq!(names, ["content-type", "openai-processing-ms"]);
 }
 

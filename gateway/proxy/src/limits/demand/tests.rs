@@ -26,10 +26,7 @@ fn text() -> RequestProfile {
 }
 
 fn always(tokens: u64) -> OutputPrediction {
-    OutputPrediction {
-        likely: tokens,
-        longest: tokens,
-    }
+    OutputPrediction::exactly(tokens)
 }
 
 #[test]
@@ -37,8 +34,8 @@ fn the_worst_output_is_the_stated_bound_or_else_a_long_response() {
     for (stated, longest, model_max, expected) in [
         (Some(64_000), None, 128_000, 64_000),
         (Some(100), Some(20_000), 128_000, 100),
-        (None, None, 128_000, ASSUMED_OUTPUT),
-        (None, Some(300), 128_000, ASSUMED_OUTPUT),
+        (None, None, 128_000, UNTRIED_OUTPUT),
+        (None, Some(300), 128_000, ORDINARY_OUTPUT),
         (None, Some(20_000), 128_000, 20_000),
         (None, Some(20_000), 5_000, 5_000),
     ] {
@@ -139,4 +136,45 @@ fn some_calls_have_no_output_and_one_takes_nothing() {
     };
     assert_eq!(of(ApiOperation::Embeddings).strict_tokens[Uncached], 100);
     assert_eq!(of(ApiOperation::CountTokens).strict_tokens[Uncached], 0);
+}
+
+fn long_model() -> Model {
+    Model {
+        max_output_tokens: Some(128_000),
+        ..model()
+    }
+}
+
+#[test]
+fn a_key_without_a_bound_earns_a_lower_worst_case() {
+    let worst = |responses| {
+        let predicted = (responses > 0).then_some(OutputPrediction {
+            responses,
+            ..always(400)
+        });
+        text().worst_output(&long_model(), predicted)
+    };
+    assert_eq!([0, 1, 2, 100].map(worst), [32_000, 16_000, 8_192, 8_192]);
+}
+
+#[test]
+fn a_ceiling_leaves_room_for_reasoning_and_for_the_likely_response() {
+    use ApiOperation::{Messages, Realtime};
+    for (endpoint, stated, budget, likely, floor) in [
+        (Messages, Some(128_000), 0, 400, Some(8_192)),
+        (Messages, Some(32_000), 0, 6_000, Some(12_000)),
+        (Messages, Some(64_000), 31_999, 400, Some(40_191)),
+        (Messages, Some(31_999), 0, 400, None),
+        (Messages, None, 0, 400, None),
+        (Realtime, Some(128_000), 0, 400, None),
+    ] {
+        let mut profile = RequestProfile {
+            endpoint,
+            max_output_tokens: stated,
+            ..text()
+        };
+        profile.reasoning.budget = budget;
+        let found = profile.output_floor(&long_model(), Some(always(likely)));
+        assert_eq!(found, floor, "{endpoint:?} {stated:?}");
+    }
 }

@@ -7,20 +7,16 @@ use policy::Choice;
 use super::{ExplainRequest, ExplainResponse};
 use crate::provider::attempt::target::{NextTarget, TargetSelector};
 use crate::provider::attempt::target_query::{AllowedCredentials, TargetQuery};
-use crate::routing::affinity::hash_of;
+use crate::routing::affinity::{hash_of, session};
 
 const BY_CONVERSATION: &str = "this conversation's hash selects it by weight, on every node";
 const BY_CHANCE: &str = "it was drawn by weight; a conversation would keep one by its hash";
 
 /// Returns the hash that identifies the conversation, if the explained request has a session header.
 pub(crate) fn conversation(live: &LiveConfig, question: &ExplainRequest) -> Option<u64> {
-    let mut names = live
-        .upstreams
-        .iter()
-        .filter_map(|it| it.config.session_header.as_ref());
-    let (_, session) = names.find_map(|name| {
+    let (_, session) = session(live, |name| {
         let mut headers = question.headers.iter();
-        headers.find(|(it, _)| it.eq_ignore_ascii_case(name.as_str()))
+        headers.find(|(it, _)| it.eq_ignore_ascii_case(name))
     })?;
     Some(hash_of([session]))
 }

@@ -18,14 +18,8 @@ use crate::state::services::Services;
 
 /// The wait without a `queue`, if there is another choice. A client may send its next request just before
 /// the previous one has released its slot.
-const BEFORE_OVERFLOW: LimitQueue = LimitQueue {
-    max: 1_000,
-    timeout: Duration::from_millis(100),
-};
-const AT_LAST_CHOICE: LimitQueue = LimitQueue {
-    max: 1_000,
-    timeout: Duration::from_secs(60),
-};
+const BEFORE_OVERFLOW: LimitQueue = LimitQueue::new(1_000, Duration::from_millis(100));
+const AT_LAST_CHOICE: LimitQueue = LimitQueue::new(1_000, Duration::from_secs(60));
 
 /// Returns the next target with a slot of it, or `Full` if none becomes free in time.
 pub(super) async fn next(

@@ -31,10 +31,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::Phase;
+use gateway_config::live::Destination;
 use gateway_net::clock;
 use gateway_net::upstream::{SendProgress, Upstream};
+use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
-use policy::{Choice, Fault, RetryAction};
+use policy::{Capabilities, Capability, Choice, Fault, RetryAction};
 
 use self::amend::AMENDMENTS_MAX;
 use self::choice_queue::{ChoiceQueue, Priority};
@@ -127,15 +129,21 @@ pub(crate) async fn send_with_failover(
         let has_fallback = after_timeout != RetryAction::Stop
             && queue.has_promising(|other| provider_of(other) != provider);
         let now = clock::monotonic();
-        let time_limits = TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
+        let mut time_limits =
+            TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
+        let outlasts_timeout =
+            has_fallback || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey);
+        let is_silent = || reasons_silently(outgoing, account, live.destination(choice.model));
+        if is_stream && (!outlasts_timeout || is_silent()) {
+            time_limits.wait_for_reasoning(&config.timeouts, has_fallback);
+        }
         let target = ChoiceTarget {
             choice,
             upstream: &upstream,
             time_limits,
             is_last_resort,
             has_alternative: !queue.is_empty(),
-            outlasts_timeout: has_fallback
-                || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey),
+            outlasts_timeout,
             // Start the client's stream before the response only if all remaining models are self-hosted. An
             // early 200 would hide a hosted provider's error status.
             may_begin_early: may_begin_early && queue.indexes().chain([index]).all(is_own),
@@ -185,6 +193,26 @@ pub(crate) async fn send_with_failover(
     }
     let last = last.ok_or_else(|| AttemptError::NoCredential.reply(""))?;
     Box::pin(final_response(ctx, account, outgoing, last)).await
+}
+
+/// Returns true if the model may reason about this request, and its stream shows no sign of that.
+fn reasons_silently(
+    outgoing: &OutgoingRequest<'_>,
+    account: &RequestAccount,
+    to: Destination<'_>,
+) -> bool {
+    let capabilities = to.model.capabilities;
+    // The price list does not know a deployment with a name of the operator's choice.
+    let is_unknown = capabilities == Capabilities::default();
+    to.profile.reasons_silently
+        && !account.request.profile.reasoning.is_off
+        && capabilities
+            .supports(Capability::Reasoning)
+            .unwrap_or(is_unknown)
+        && matches!(
+            outgoing.provider_endpoint(to),
+            ApiOperation::ChatCompletions | ApiOperation::GenerateContent
+        )
 }
 
 fn why_deferred(priority: Priority) -> &'static str {

@@ -79,6 +79,8 @@ pub(super) async fn send_once(
     facts.credential = facts.credential.filter(|_| has_own_credential);
     let served = served(&ctx.live, choice.choice.model, upstream, target);
     account.begin_attempt(served, Some(upstream.begin(endpoint, facts, now)));
+    account.suspect_at = choice.time_limits.suspect_at(now);
+    account.has_client_credential = upstream.config.pass_client_credential && !has_own_credential;
     let profile = ctx.live.destination(choice.choice.model).profile;
     let prefix = written.prefix_at(profile, endpoint.config.base_url.path());
     let head_by = choice.time_limits.head_deadline(now);

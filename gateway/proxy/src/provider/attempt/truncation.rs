@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::OutgoingRequest;
 use crate::operator::model_list;
-use crate::provider::translate::is_prompt_too_long;
+use crate::provider::context_window;
 
 /// The longest wait for a model to load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -24,30 +24,32 @@ pub(crate) fn of(upstream: &Upstream) -> Option<&'static Truncation> {
     upstream.config.server?.truncation.as_ref()
 }
 
-/// Fails if the prompt is estimated to be longer than the model's context.
+/// Fails if the prompt is longer than the model's context.
 pub(super) async fn check(
     upstream: &Upstream,
     truncation: &Truncation,
     model: &Model,
     outgoing: &OutgoingRequest<'_>,
 ) -> Result<(), TranslationError> {
-    let (endpoint, prompt_bytes) = (outgoing.endpoint, outgoing.facts.prompt_bytes);
-    if !is_prompt_too_long(model, endpoint, prompt_bytes) || endpoint.counts_tokens() {
+    let excess = |context| context_window::excess(outgoing.body, outgoing.facts, context);
+    let context = context_window::checked(model, outgoing.endpoint);
+    let Some(mut context) = context.filter(|_| !outgoing.endpoint.counts_tokens()) else {
         return Ok(());
-    }
-    let mut context = model.max_input_tokens.unwrap_or_default();
+    };
+    let Some(mut tokens) = excess(context).await else {
+        return Ok(());
+    };
     if model.is_context_assumed {
         let loading = load(upstream, truncation, &model.upstream_name);
         match tokio::time::timeout(LOAD_TIMEOUT, loading).await {
-            Ok(Loaded::Context(tokens)) => context = tokens,
+            Ok(Loaded::Context(reported)) => match excess(reported).await {
+                Some(counted) => (tokens, context) = (counted, reported),
+                None => return Ok(()),
+            },
             // Let the attempt go ahead. It will not reach the server either, and reports the real cause.
             Ok(Loaded::Unreachable) => return Ok(()),
             Ok(Loaded::Unreported) | Err(_) => {}
         }
-    }
-    let tokens = model.estimate.estimate_strict(prompt_bytes).0;
-    if tokens <= context {
-        return Ok(());
     }
     Err(TranslationError::Unsupported {
         field: "messages".to_owned(),

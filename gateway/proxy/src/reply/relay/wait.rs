@@ -152,13 +152,19 @@ impl ResponseRelay<'_> {
     /// last event, where they indicate hidden reasoning, and only while the client is connected.
     fn idle_at(&self) -> Instant {
         let activity = &self.activity;
-        let silent_at = activity.last_received + self.idle;
+        // The silence before a stream's first output may be reasoning.
+        let idle = if self.account.awaits_first_output() {
+            self.upstream.config.timeouts.idle_before_output
+        } else {
+            self.idle
+        };
+        let silent_at = activity.last_received + idle;
         match (activity.rest_within, activity.content_by) {
             (Some(wait), _) => activity.last_content + wait.min(self.idle),
-            _ if self.account.is_client_gone => activity.last_content + self.idle,
+            _ if self.account.is_client_gone => activity.last_content + idle,
             _ if activity.has_content => silent_at,
             (None, Some(content_by)) => silent_at.min(content_by),
-            (None, None) => activity.last_content + self.idle,
+            (None, None) => activity.last_content + idle,
         }
     }
 

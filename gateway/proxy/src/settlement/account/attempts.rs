@@ -59,8 +59,19 @@ impl RequestAccount {
 
     /// Notes that the attempt still waits for its model, so that a hang is noticed before it ends.
     pub(crate) fn note_long_wait(&mut self) {
-        if let Some(active) = &mut self.active {
-            active.note_overdue();
+        let Some(active) = &mut self.active else {
+            return;
+        };
+        active.note_overdue();
+        // The attempt goes on, because the model may be reasoning. Other requests must not wait until its
+        // long timeout to learn of an outage.
+        let now = clock::monotonic();
+        let is_due = |at: &mut Instant| *at <= now && active.is_unusually_late(now);
+        if self.suspect_at.take_if(is_due).is_some()
+            && let Some(mut attempt) = self.sent_attempt()
+        {
+            let silent = AttemptError::FirstByteTimeout;
+            attempt.update_health(&silent.outcome(), Some(&silent));
         }
     }
 

@@ -37,12 +37,16 @@ impl RequestAccount {
         let services = &self.guard.services;
         let user = cache_user(&self.guard.live.policy, &self.request.caller.key, model);
         services.predictor.cache.learn(&user, usage);
-        if let Some(conversation) = self.request.conversation {
-            let now = services.clock.now();
-            services
-                .predictor
-                .cache
-                .learn_turn((&user, conversation), usage, now);
-        }
+        let profile = &self.request.profile;
+        let (Some(chain), Some(served)) = (&profile.chain, &self.served) else {
+            return;
+        };
+        let destination = served.live.destination(served.model);
+        let dialect = destination.upstream.config.dialect;
+        let reports_writes = destination.profile.caches_only_marked(dialect);
+        let (size, now) = (profile.prompt_size(model), services.clock.now());
+        let prefixes = chain.reusable_prefixes(size);
+        let cache = &services.predictor.cache;
+        cache.learn_prefixes(&user, prefixes, size, usage, reports_writes, now);
     }
 }

@@ -71,6 +71,7 @@ impl RequestAccount {
         let details = UsageDetails {
             concern: Some(Concern::Node),
             reason: Some(REASON.to_owned()),
+            clamped: self.clamped_output(),
             ..UsageDetails::default()
         };
         let record = UsageRecord {

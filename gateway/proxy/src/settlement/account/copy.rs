@@ -115,7 +115,7 @@ impl RequestAccount {
                     None | Some(FinishClass::Complete | FinishClass::Length)
                 )
         };
-        self.clamp().is_none()
+        !self.is_cut()
             && !self.is_count_estimated
             && self.meter.as_ref().is_some_and(is_whole)
             && !guardrails.is_some_and(|guardrails| {

@@ -1,20 +1,27 @@
 //! Decides whether a request goes on after its client has disconnected.
 //!
-//! A provider also bills what it has not sent: hidden reasoning, or a whole response. Only the end of the
-//! response reports that, so such a request goes on. Any other is cancelled, and its usage is estimated.
+//! Some vendors stop their bill when a stream is closed. Tyr cancels such a stream, and estimates its usage.
+//! Any other request goes on, because only the end of its response says what the provider bills. So does a
+//! stream whose estimate is not good enough: under a strict limit, or after hidden reasoning that is unlike
+//! the key's earlier responses.
 
 use std::time::Duration;
 
 use gateway_net::clock;
 use gateway_protocol::meter::Meter;
-use policy::{Capabilities, Capability, Unit};
+use policy::{Capability, Model, Unit};
 
-use super::RequestAccount;
+use super::{FirstOutput, RequestAccount};
+use crate::limits::demand::COLD_OUTPUT;
 use crate::provider::outcome::error::AttemptError;
 use crate::state::request_error::RequestError;
 
 /// How long an attempt must wait for its model before the wait counts as a sign of a hang.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(5);
+
+/// The assumed speed of hidden reasoning. It is at the slow end, because the same silence also covers the
+/// reading of the prompt.
+const REASONING_TOKENS_PER_SECOND: u64 = 50;
 
 impl RequestAccount {
     /// Handles a disconnect of the client. Fails with `ClientGone`, unless the request was sent and its
@@ -28,6 +35,8 @@ impl RequestAccount {
         self.is_client_gone = is_sent && self.must_complete();
         if self.is_client_gone {
             self.guard.release_caller_slots();
+        } else if !is_hung && let Some(served) = &self.served {
+            self.unseen_reasoning = self.reasoning_by_time(served.model()).unwrap_or(0);
         }
         let (goes_on, hung) = (self.is_client_gone, AttemptError::Hung);
         if is_hung && let Some(mut attempt) = self.sent_attempt() {
@@ -76,26 +85,43 @@ impl RequestAccount {
         if self.meter.as_ref().is_some_and(Meter::saw_terminal) {
             return false;
         }
-        let configured = served.upstream().config.complete_on_disconnect;
-        configured.unwrap_or_else(|| {
-            let capabilities = served.model().capabilities;
-            let is_strict = self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd);
-            let reasons = if is_strict {
-                may_reason(capabilities)
-            } else {
-                capabilities.supports(Capability::Reasoning) == Some(true)
-            };
+        let config = &served.upstream().config;
+        config.complete_on_disconnect.unwrap_or_else(|| {
+            if self.has_strict_limit(Unit::Tokens) || self.has_strict_limit(Unit::Usd) {
+                return true;
+            }
             // A self-hosted server bills nothing, so cancelling the request only frees its capacity.
-            let is_billed = self.is_paid() && served.upstream().config.server.is_none();
-            (!self.request.stream || reasons) && (is_strict || is_billed)
+            let is_billed = self.is_paid() && config.server.is_none();
+            let vendor = config.vendor.or(config.profile);
+            let stops = config.is_self_hosted || vendor.is_some_and(|it| it.stops_on_disconnect);
+            is_billed && !(self.request.stream && stops && self.can_estimate(served.model()))
         })
     }
-}
 
-/// Returns true if the price list marks a model as a reasoning model, or does not know it.
-fn may_reason(capabilities: Capabilities) -> bool {
-    let is_unknown = capabilities == Capabilities::default();
-    capabilities
-        .supports(Capability::Reasoning)
-        .unwrap_or(is_unknown)
+    /// Returns true if the key's earlier responses allow an estimate of the stream's hidden reasoning.
+    fn can_estimate(&self, model: &Model) -> bool {
+        let Some(by_time) = self.reasoning_by_time(model) else {
+            return true;
+        };
+        let lengths = &self.guard.services.predictor.output;
+        let history = lengths.predict(&self.request.caller.key.name, &model.name);
+        history.is_some_and(|history| by_time <= 2 * history.longest.max(COLD_OUTPUT))
+    }
+
+    /// Returns the tokens that the model may have reasoned before its first output, by the time that this
+    /// took. `None` if the model has not reasoned.
+    fn reasoning_by_time(&self, model: &Model) -> Option<u64> {
+        let is_reasoning_model = model.capabilities.supports(Capability::Reasoning) == Some(true);
+        let may_reason = is_reasoning_model && !self.request.profile.reasoning.is_off;
+        let shown = self.meter.as_ref().and_then(Meter::has_reasoned);
+        let active = self
+            .active
+            .as_ref()
+            .filter(|_| shown.unwrap_or(may_reason))?;
+        let silence = match self.first_output {
+            FirstOutput::Received | FirstOutput::Sent(_) => active.latency,
+            FirstOutput::NotStreamed | FirstOutput::Awaited => active.began().elapsed(),
+        };
+        Some(silence.as_secs() * REASONING_TOKENS_PER_SECOND)
+    }
 }

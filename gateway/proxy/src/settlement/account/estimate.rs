@@ -38,7 +38,10 @@ impl RequestAccount {
         let mean = self.mean_output(model, has_finished);
         let responses = profile.answers.max(1);
         let most = profile.most_output(model).saturating_mul(responses);
-        let hidden = mean.hidden.saturating_mul(responses);
+        let hidden = mean
+            .hidden
+            .max(self.unseen_reasoning)
+            .saturating_mul(responses);
         let room = most.saturating_sub(usage.answer());
         usage.reasoning += hidden.saturating_sub(usage.reasoning).min(room);
         // A provider stops a stream without a reader, but completes and bills any other response.

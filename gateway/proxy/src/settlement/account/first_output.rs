@@ -36,6 +36,11 @@ impl RequestAccount {
         }
     }
 
+    /// Returns true if the response is a stream, and the provider has sent no output yet.
+    pub(crate) fn awaits_first_output(&self) -> bool {
+        matches!(self.first_output, FirstOutput::Awaited)
+    }
+
     /// Enters the phase for a provider wait: `Provider` before the first output, then `Generation`.
     pub(crate) fn await_provider(&self) {
         self.guard.origin.timeline.enter(match self.first_output {

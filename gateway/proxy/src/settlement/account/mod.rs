@@ -5,7 +5,7 @@
 //! dropped account settles itself.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_store::{Basis, EndReason, UsageDetails};
 use policy::{
@@ -22,6 +22,7 @@ mod abandoned;
 mod attempts;
 mod cached_prompt;
 mod checkpoint;
+mod clamped;
 mod copy;
 mod disconnect;
 mod estimate;
@@ -63,9 +64,6 @@ pub(crate) struct AdmittedRequest {
     pub rule: Option<Arc<str>>,
     /// The models that may serve the request, each with the request's estimated usage there.
     pub candidates: Vec<Candidate>,
-    /// The hash of the request's conversation. Set only for long prompts, whose cached size is remembered
-    /// for the next turn.
-    pub conversation: Option<u64>,
     /// The models that the provider runs for this request besides the requested one.
     pub named_models: Vec<Box<str>>,
     /// The request's settings for its additional models and tools, such as speeds and the number of searches.
@@ -160,6 +158,12 @@ pub(crate) struct RequestAccount {
     pub active: Option<ActiveRequest>,
     /// The client has disconnected, and the request goes on to learn its usage.
     pub is_client_gone: bool,
+    /// The tokens that the model may have reasoned before its stream was cancelled, by the time that it took.
+    unseen_reasoning: u64,
+    /// When the attempt's silence begins to count against the model's health, if that is before its timeout.
+    pub suspect_at: Option<Instant>,
+    /// True if the current attempt has sent the client's own credential to the provider.
+    pub has_client_credential: bool,
     /// The permit to continue after the client has disconnected.
     completion: OnceLock<CompletionPermit>,
 }
@@ -217,6 +221,9 @@ impl RequestAccount {
             is_noted: false,
             active: None,
             is_client_gone: false,
+            unseen_reasoning: 0,
+            suspect_at: None,
+            has_client_credential: false,
             completion: OnceLock::new(),
         });
         account.estimate_prompt();
@@ -243,11 +250,6 @@ impl RequestAccount {
     pub(crate) fn has_timed_out(&self) -> bool {
         let mut abandoned = self.abandoned.iter();
         abandoned.any(|attempt| attempt.end == EndReason::Timeout)
-    }
-
-    /// Returns the `max_tokens` to which a limit has lowered the current attempt, if one has.
-    pub(crate) fn clamp(&self) -> Option<u64> {
-        self.request.profile.clamp.of(self.served.as_ref()?.model())
     }
 
     /// Prices a response that the meter has read completely, unless the client gets a stream.
@@ -357,6 +359,7 @@ impl RequestAccount {
         outcome.first_byte = self.first_byte;
         outcome.has_overhead = true;
         outcome.details = std::mem::take(&mut self.trail).add_to(self.guard.started, details);
+        self.describe_clamp();
     }
 
     /// Returns the request's usage, and whether it is reported or estimated. Error texts never count.
@@ -441,9 +444,10 @@ impl RequestAccount {
             let bytes = self.request.profile.prompt_bytes;
             model.estimate.learn(bytes, usage.prompt());
         }
-        // A response that a limit shortened does not predict the next one.
+        // A response that a limit has cut would have been longer, so it may only raise the prediction.
+        let is_too_short = self.is_cut() && usage.answer() <= self.likely_output(model);
         let responses = self.request.profile.answers.max(1);
-        if self.request.profile.most_output(model) > 0 && self.clamp().is_none() {
+        if self.request.profile.most_output(model) > 0 && !is_too_short {
             let meter = self.meter.as_ref();
             let output = OutputLength {
                 all: usage.answer().div_ceil(responses),

@@ -21,6 +21,9 @@ impl RequestAccount {
             return;
         };
         self.request.profile.select(candidate.model);
+        let reservation = self.guard.reservation.as_ref();
+        self.request.profile.clamp.by_reservation =
+            reservation.and_then(|reservation| reservation.lowered_output(&candidate.demand));
         let model = self.guard.live.policy.model(candidate.model);
         let profile = &self.request.profile;
         self.prompt_estimate = profile.likely_prompt(model);

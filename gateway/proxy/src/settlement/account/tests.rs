@@ -40,7 +40,7 @@ virtual_keys:
   - name: demo
     value: sk-tyr-demo-0000000000000000
     providers: [{name: p}]
-    rate_limits: [{requests: 2, every: 1h}, {tokens: 100000, every: 1h}]
+    rate_limits: [{requests: 2, every: 1h}, {tokens: 200000, every: 1h}]
 "#;
 
 fn profile() -> RequestProfile {
@@ -139,11 +139,10 @@ impl World {
         let now = self.services.clock.now();
         let models = (0..live.policy.models().len() as u32).map(ModelId);
         let predictor = &self.services.predictor;
-        let candidates = Vec::from_iter(
-            models
-                .into_iter()
-                .map(|model| demand::candidate(&live.policy, predictor, key, &profile, model)),
-        );
+        let candidates =
+            Vec::from_iter(models.into_iter().map(|model| {
+                demand::candidate(&live.policy, predictor, key, &profile, model, now)
+            }));
         let AdmissionDecision::Admit(admitted) =
             policy::admit(&live.policy, key, None, &candidates, now)
         else {
@@ -165,7 +164,6 @@ impl World {
             stream: false,
             rule: Some("r".into()),
             candidates,
-            conversation: None,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),
             stored: Default::default(),

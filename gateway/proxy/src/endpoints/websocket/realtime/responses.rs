@@ -321,7 +321,6 @@ impl Responses {
             stream: true,
             rule: self.rule.clone(),
             candidates,
-            conversation: None,
             named_models: Vec::new(),
             named_terms: NamedTerms::default(),
             stored: StoredState::default(),
@@ -355,6 +354,7 @@ impl Responses {
             key,
             profile,
             model,
+            now,
         )];
         for candidate in &mut candidates {
             candidate.demand.is_part = true;

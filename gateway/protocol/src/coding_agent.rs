@@ -1,0 +1,91 @@
+//! Recognizes coding agents by their headers, and knows which refusals they understand.
+//!
+//! The official SDKs and Claude Code obey `x-should-retry`, and show every message. Codex and opencode decide
+//! by the status and the type of an error instead, and sleep for as long as `retry-after` says.
+
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+/// A client that needs its own form of a final refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CodingAgent {
+    Codex,
+    Opencode,
+}
+
+/// How to refuse a client for good, so that it stops and shows the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FinalRefusal {
+    /// Replaces the protocol's status.
+    pub status: Option<u16>,
+    /// Replaces the protocol's error type and code.
+    pub kind_and_code: Option<&'static (&'static str, &'static str)>,
+    /// Replaces the headers that say when to retry.
+    pub headers: Vec<(HeaderName, String)>,
+}
+
+impl CodingAgent {
+    /// Returns the agent that has sent a request with these headers.
+    pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        const CODEX_WINDOW: HeaderName = HeaderName::from_static("x-codex-window-id");
+        let name = headers.get(USER_AGENT)?.as_bytes();
+        let begins_with = |word: &[u8]| {
+            let start = name.get(..word.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(word))
+        };
+        // Codex begins its user agent with the name of its front end, which an application can choose.
+        if begins_with(b"codex") || headers.contains_key(CODEX_WINDOW) {
+            Some(Self::Codex)
+        } else {
+            begins_with(b"opencode/").then_some(Self::Opencode)
+        }
+    }
+
+    /// Returns the form of a refusal by a limit that will not have room soon.
+    pub fn final_refusal(self, is_budget: bool, message: &str) -> FinalRefusal {
+        let header = |name, value| vec![(HeaderName::from_static(name), value)];
+        match self {
+            // Codex stops at this type, and shows the header in place of the body's message.
+            Self::Codex => FinalRefusal {
+                status: None,
+                kind_and_code: Some(if is_budget {
+                    &("usage_limit_reached", "spend_limit_reached")
+                } else {
+                    &("usage_limit_reached", "rate_limit_exceeded")
+                }),
+                headers: header(
+                    "x-codex-promo-message",
+                    crate::header_text::encode(message.to_owned()),
+                ),
+            },
+            // opencode retries any error whose text resembles a rate limit or a status, even `$500`. Without
+            // a delay, its five retries end within seconds.
+            Self::Opencode => FinalRefusal {
+                status: is_budget.then_some(402),
+                kind_and_code: None,
+                headers: header("retry-after-ms", "0".to_owned()),
+            },
+        }
+    }
+}
+
+/// The headers that name an agent's session. A subagent of opencode names its parent's in the first one.
+const SESSION_HEADERS: [&str; 4] = [
+    "x-claude-code-session-id",
+    "session-id",
+    "x-parent-session-id",
+    "x-session-id",
+];
+
+/// The headers that tell the agents of one session apart.
+const AGENT_HEADERS: [&str; 3] = ["x-claude-code-agent-id", "thread-id", "x-session-id"];
+
+/// Returns the id that a coding agent shares with its subagents. `header` looks up a request header.
+pub fn session_id<T>(header: impl FnMut(&'static str) -> Option<T>) -> Option<T> {
+    SESSION_HEADERS.into_iter().find_map(header)
+}
+
+/// Returns the id of the agent or subagent within its session. Claude Code's main agent has none.
+pub fn agent_id(headers: &HeaderMap) -> Option<&HeaderValue> {
+    AGENT_HEADERS.iter().find_map(|name| headers.get(*name))
+}
