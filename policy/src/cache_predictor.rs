@@ -43,8 +43,8 @@ pub struct PromptPrefix {
 pub struct CachePredictor {
     /// Decaying sums of cached tokens, of all prompt tokens, and of those written to the cache.
     fractions: LossyTable<3>,
-    /// For each caller and prefix: the size of its cached part, and when that expires. A response stores four,
-    /// so at 50 long prompts a second, nine of ten entries outlast a pause of 30 s.
+    /// For each caller and prefix: the size of its cached part, and when that expires. A response stores four to
+    /// eight, so at 30 long prompts a second, nine of ten entries outlast a pause of 30 s.
     prefixes: LossyTable<2, 65_536>,
 }
 

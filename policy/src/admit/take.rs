@@ -16,7 +16,7 @@ use crate::decision::{Rejection, RejectionKind};
 use crate::demand::Demand;
 use crate::fair::{Caller, ShareClaim};
 use crate::limit::discount::Hold;
-use crate::limit::{Enforcement, Limit};
+use crate::limit::{Enforcement, Limit, OnTight};
 use crate::node_refusal::NodeRefusal;
 use crate::reservation::ReservationSet;
 use crate::scope::Unit;
@@ -238,7 +238,17 @@ fn reject(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Reject
     let mut rejection = refusal(limit, amount, least, kind, now);
     if is_strict {
         let left = limit.left(limit.counter(), &limit.counter().level(now), now);
-        rejection.max_tokens_left = demand.max_tokens_within(limit.id.unit, limit.count, left);
+        let output_within = |amount| demand.max_tokens_within(limit.id.unit, limit.count, amount);
+        rejection.max_tokens_left = output_within(left);
+        // Once the running requests have ended, this one can be shortened to what they leave.
+        let unspent = rejection.limit.saturating_sub(rejection.used);
+        if limit.on_tight == OnTight::Clamp
+            && rejection.reserved > 0
+            && output_within(unspent).is_some()
+        {
+            rejection.kind = rejection_kind(limit);
+            rejection.least = rejection.least.min(unspent);
+        }
     }
     rejection
 }

@@ -336,6 +336,19 @@ fn details(record: &UsageRecord) -> String {
         ]
     });
     let steps = table(["STEP", "AT", "TIME", "ATTEMPT", "OUTCOME", "ERROR"], steps);
+    let clamped = details.clamped.map(|clamped| {
+        let effect = if clamped.is_cut { "cut" } else { "not cut" };
+        let row = [
+            clamped.max_tokens.to_string(),
+            clamped.limit,
+            effect.to_owned(),
+        ];
+        format!(
+            "\n{}",
+            table(["MAX_TOKENS LOWERED TO", "BY", "RESPONSE"], [row])
+        )
+    });
+    let facts = facts + &clamped.unwrap_or_default();
     if details.skipped.is_empty() {
         return format!("\n{facts}\n{steps}");
     }

@@ -314,8 +314,8 @@ pub struct Timeouts {
     /// From `5s` to `1h`; raise it for links that stall. Default: `30s`.
     pub dead_connection: Option<DurationText>,
     /// From sending the request to the model's first event of a stream; default: `60s` while another
-    /// provider can take over. The last one waits as long as `first_byte_unary`, and so does a model that
-    /// sends nothing while it reasons.
+    /// provider can take over. The last one waits `600s`, and a model that sends nothing while it reasons at
+    /// least `300s`, or each as long as `first_byte_unary`.
     pub first_byte: Option<DurationText>,
     /// Replaces `first_byte` for non-streamed responses, whose headers arrive only at the end. Default:
     /// `first_byte`, else `600s`, or `300s` if `total` is not set and another provider can take over.

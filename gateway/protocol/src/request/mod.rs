@@ -19,6 +19,7 @@ use crate::{ApiOperation, PriceTerms, json_view};
 
 pub mod batch;
 mod bound;
+mod cache_markers;
 mod error;
 mod fields;
 mod form;

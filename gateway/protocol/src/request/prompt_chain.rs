@@ -1,25 +1,28 @@
 //! Hashes a prompt into a chain, so that Tyr recognizes a prefix without storing it.
 //!
-//! The chain has a *link* after the system prompt, and one after each message. A link is the hash of the
-//! tools and of everything up to its place, so two prompts share a link exactly as far as a provider's cache
-//! can serve one from the other. The hash is not cryptographic, and must not be stored or shown.
+//! The chain has a *link* after the system prompt, after each message, and at each cache marker. A link is the
+//! hash of the tools and of everything up to its place, so two prompts share a link as far as a provider's
+//! cache can serve one from the other. The hash is not cryptographic, and must not be stored or shown.
 //!
-//! For example, a turn has the messages A, B and C, and its links are S, SA, SAB and SABC. The next turn adds
-//! D and E, and moves its cache marker from C to E. That changes the bytes of C, so the two share S, SA and
-//! SAB.
+//! For example, a turn has the system prompt S and the messages A, B and C, so its links are S, SA, SAB and
+//! SABC. The next turn adds D and E, and shares all four. A subagent with another task shares only S.
+
+use std::hash::Hasher;
 
 use policy::PromptPrefix;
 use twox_hash::XxHash3_64;
 
 use super::INLINE_MEDIA_BYTES;
+use super::cache_markers::{self, CacheMarkers};
 use super::prompt_parts::PromptParts;
 use crate::json_index::RawJson;
 
-/// The most links of messages that a chain keeps. Each costs a lookup if the prompt is unknown.
+/// The most links that a chain keeps besides the system prompt's. Each costs a lookup if the prompt is
+/// unknown.
 const MAX_LINKS: usize = 256;
 
-/// How many of the last messages begin a prefix that is worth remembering. Clients move their cache markers,
-/// which changes up to two messages.
+/// How many of the last messages end a prefix that is worth remembering. Clients replace their last messages,
+/// for example to drop a reminder.
 const TAIL: usize = 3;
 
 /// The most messages that may precede the first one of the user in a prompt's opening.
@@ -28,13 +31,13 @@ const MAX_OPENING: usize = 64;
 /// The hashes of the prefixes of one prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PromptChain {
-    /// The link of the system prompt, and then those of the last messages.
+    /// The links of the system prompt, and then the last of the others.
     links: Vec<u64>,
-    /// The bytes of the JSON of the tools and the system prompt.
-    system_bytes: u64,
-    /// The bytes of the JSON of the last messages, the last one first.
-    tail_bytes: [u64; TAIL],
+    /// The prefixes that are worth remembering, each with the bytes of its JSON. The system prompt is first.
+    reusable: Vec<PromptPrefix>,
+    /// The bytes of the prompt's JSON.
     bytes: u64,
+    has_media: bool,
     /// The hash of the system prompt and the messages up to the user's first one, which all turns of a
     /// conversation share. It omits the tools, because agents load more of them as they work.
     pub opening: u64,
@@ -42,81 +45,147 @@ pub struct PromptChain {
     pub is_first_turn: bool,
 }
 
-fn hash(part: RawJson<'_>) -> u64 {
-    XxHash3_64::oneshot(part.get().as_bytes())
+/// Hashes the parts of a prompt, one after the other.
+struct ChainBuilder<'a> {
+    markers: &'a CacheMarkers,
+    tools: u64,
+    /// The hash of all parts so far, without the tools.
+    parts: u64,
+    bytes: u64,
+    links: Vec<u64>,
+    /// How many of `links` belong to the system prompt. These are always kept.
+    system_links: usize,
+    marked: Vec<PromptPrefix>,
 }
 
-fn join(link: u64, hash: u64) -> u64 {
-    XxHash3_64::oneshot_with_seed(link, &hash.to_le_bytes())
-}
-
-fn size(part: RawJson<'_>) -> u64 {
-    part.get().len() as u64
+fn join(parts: u64, hash: u64) -> u64 {
+    XxHash3_64::oneshot_with_seed(parts, &hash.to_le_bytes())
 }
 
 fn role(message: RawJson<'_>) -> Option<&str> {
     Some(message.field("role")?.get().trim_matches('"'))
 }
 
-impl PromptChain {
-    /// Hashes the prompt of a request's body. Returns `None` if it has neither instructions nor messages.
-    pub fn new(body: RawJson<'_>) -> Option<Self> {
-        let parts = PromptParts::new(body);
-        let mut messages = parts.messages().peekable();
-        let is_instruction = |message: &RawJson<'_>| {
-            let kind = || message.field("type").map(RawJson::get);
-            matches!(role(*message), Some("system" | "developer"))
-                || kind() == Some("\"additional_tools\"")
-        };
-        let leading = std::iter::from_fn(|| messages.next_if(is_instruction));
-        let (mut link, mut bytes) = (0, 0);
-        for part in parts.system().chain(leading) {
-            (link, bytes) = (join(link, hash(part)), bytes + size(part));
+/// Returns true for the messages with which OpenAI's protocols state the system prompt and further tools.
+fn is_instruction(message: &RawJson<'_>) -> bool {
+    matches!(role(*message), Some("system" | "developer"))
+        || message.field("type").map(RawJson::get) == Some("\"additional_tools\"")
+}
+
+impl ChainBuilder<'_> {
+    /// Returns the prefix that ends `bytes` into the next part, if the part has this `hash` up to there.
+    fn prefix(&self, hash: u64, bytes: usize) -> PromptPrefix {
+        PromptPrefix {
+            link: join(self.parts, hash) ^ self.tools,
+            size: self.bytes + bytes as u64,
         }
-        if bytes == 0 && messages.peek().is_none() {
-            return None;
-        }
-        let tools = parts.tools.map_or(0, hash);
-        bytes += parts.tools.map_or(0, size);
-        let mut chain = Self {
-            links: vec![link ^ tools],
-            system_bytes: bytes,
-            tail_bytes: [0; TAIL],
-            bytes,
-            opening: link,
-            is_first_turn: true,
-        };
-        let mut is_opening = true;
-        for (position, message) in messages.enumerate() {
-            link = join(link, hash(message));
-            chain.push(link ^ tools, size(message));
-            // Later roles decide nothing, and reading them would double the cost of a long conversation.
-            if position < MAX_OPENING && (is_opening || chain.is_first_turn) {
-                let is_text = message.get().starts_with('"');
-                let role = if is_text { Some("user") } else { role(message) };
-                if is_opening {
-                    (chain.opening, is_opening) = (link, role != Some("user"));
-                }
-                chain.is_first_turn &= !matches!(role, None | Some("assistant" | "model"));
-            }
-        }
-        chain.keep_last_links();
-        Some(chain)
     }
 
-    fn push(&mut self, link: u64, bytes: u64) {
-        if self.links.len() == 2 * MAX_LINKS {
-            self.keep_last_links();
-        }
-        self.links.push(link);
-        self.tail_bytes.rotate_right(1);
-        self.tail_bytes[0] = bytes;
-        self.bytes += bytes;
+    /// Adds a block of the system prompt or a message, and returns the prefix that ends with it.
+    fn add(&mut self, part: RawJson<'_>) -> PromptPrefix {
+        let json = part.get().as_bytes();
+        let markers = self.markers.of(part);
+        let hash = if markers.is_empty() {
+            XxHash3_64::oneshot(json)
+        } else {
+            let (mut hasher, mut start) = (XxHash3_64::new(), 0);
+            for marker in markers {
+                hasher.write(&json[start..marker.start]);
+                let marked = self.prefix(hasher.finish(), marker.start);
+                self.links.push(marked.link);
+                self.marked.push(marked);
+                start = marker.end;
+            }
+            hasher.write(&json[start..]);
+            if let Some(pieces) = cache_markers::with_plain_content(part) {
+                let mut plain = XxHash3_64::new();
+                pieces
+                    .iter()
+                    .for_each(|piece| plain.write(piece.as_bytes()));
+                self.marked.push(self.prefix(plain.finish(), json.len()));
+            }
+            hasher.finish()
+        };
+        let prefix = self.prefix(hash, json.len());
+        (self.parts, self.bytes) = (prefix.link ^ self.tools, prefix.size);
+        prefix
     }
 
     fn keep_last_links(&mut self) {
-        let first_kept = self.links.len().saturating_sub(MAX_LINKS).max(1);
-        self.links.drain(1..first_kept);
+        let first_kept = self.links.len().saturating_sub(MAX_LINKS);
+        self.links
+            .drain(self.system_links..first_kept.max(self.system_links));
+    }
+}
+
+impl PromptChain {
+    /// Hashes the prompt of a request's body. Returns `None` if it has neither instructions nor messages.
+    pub fn new(body: RawJson<'_>) -> Option<Self> {
+        Self::with_markers(body, &CacheMarkers::search(body), false)
+    }
+
+    pub(super) fn with_markers(
+        body: RawJson<'_>,
+        markers: &CacheMarkers,
+        has_media: bool,
+    ) -> Option<Self> {
+        let parts = PromptParts::new(body);
+        let tools = parts.tools.map_or("", RawJson::get);
+        let mut builder = ChainBuilder {
+            markers,
+            tools: XxHash3_64::oneshot(tools.as_bytes()),
+            parts: 0,
+            bytes: tools.len() as u64,
+            links: Vec::with_capacity(64),
+            system_links: 0,
+            marked: Vec::new(),
+        };
+        let mut messages = parts.messages().peekable();
+        let leading = std::iter::from_fn(|| messages.next_if(is_instruction));
+        let system = parts
+            .system()
+            .chain(leading)
+            .map(|part| builder.add(part))
+            .last();
+        // Without a system prompt, the first prefix has only the tools.
+        let system = system.or_else(|| {
+            messages.peek()?;
+            Some(PromptPrefix {
+                link: builder.tools,
+                size: builder.bytes,
+            })
+        })?;
+        builder.links.push(system.link);
+        builder.system_links = builder.links.len();
+        let (mut opening, mut is_opening, mut is_first_turn) = (builder.parts, true, true);
+        let mut tail = [None; TAIL];
+        for (position, message) in messages.enumerate() {
+            let prefix = builder.add(message);
+            builder.links.push(prefix.link);
+            tail[position % TAIL] = Some(prefix);
+            if builder.links.len() >= 2 * MAX_LINKS {
+                builder.keep_last_links();
+            }
+            // Later roles decide nothing, and reading them would double the cost of a long conversation.
+            if position < MAX_OPENING && (is_opening || is_first_turn) {
+                let is_text = message.get().starts_with('"');
+                let role = if is_text { Some("user") } else { role(message) };
+                if is_opening {
+                    (opening, is_opening) = (builder.parts, role != Some("user"));
+                }
+                is_first_turn &= !matches!(role, None | Some("assistant" | "model"));
+            }
+        }
+        builder.keep_last_links();
+        let others = builder.marked.into_iter().chain(tail.into_iter().flatten());
+        Some(Self {
+            links: builder.links,
+            reusable: std::iter::once(system).chain(others).collect(),
+            bytes: builder.bytes,
+            has_media,
+            opening,
+            is_first_turn,
+        })
     }
 
     /// Returns the links, from the shortest prefix to the longest.
@@ -125,27 +194,24 @@ impl PromptChain {
     }
 
     /// Returns the prefixes with which later prompts are likely to begin: the system prompt for subagents,
-    /// and the last three for the next turn and for forks. `prompt_size` is the size of the whole prompt in
-    /// bytes of text, and the sizes of the prefixes are parts of it.
+    /// the marked ones, and the last three for the next turn and for forks. `prompt_size` is the size of the
+    /// whole prompt in bytes of text, and the sizes of the prefixes are parts of it.
     pub fn reusable_prefixes(&self, prompt_size: u64) -> impl Iterator<Item = PromptPrefix> {
-        // An inlined image has far more bytes than it counts as text. Without its place, assume that it is in
-        // the last messages, so that a new screenshot does not shrink the conversation before it.
-        let mut excess = self.bytes.saturating_sub(prompt_size);
-        let mut size = prompt_size;
-        let tail = self.links[1..].iter().rev().zip(self.tail_bytes);
-        let tail = tail.map(move |(link, bytes)| {
-            let prefix = PromptPrefix { link: *link, size };
-            let of_media = excess.min(bytes.saturating_sub(INLINE_MEDIA_BYTES));
-            excess -= of_media;
-            size = size.saturating_sub(bytes - of_media);
-            prefix
-        });
-        let share = u128::from(self.system_bytes) * u128::from(prompt_size.min(self.bytes));
-        let system = PromptPrefix {
-            link: self.links[0],
-            size: u64::try_from(share / u128::from(self.bytes)).unwrap_or_default(),
-        };
-        std::iter::once(system).chain(tail)
+        let excess = self.bytes.saturating_sub(prompt_size);
+        let prefixes = self.reusable.iter().enumerate();
+        prefixes.map(move |(position, &PromptPrefix { link, size })| {
+            // An inlined image has far more bytes than it counts as text. Assume that it comes after the
+            // prefix if it can, so that a new screenshot does not shrink the conversation before it.
+            let size = if self.has_media && position > 0 {
+                let rest = self.bytes - size;
+                let of_media = excess.min(rest.saturating_sub(INLINE_MEDIA_BYTES));
+                prompt_size.saturating_sub(rest - of_media)
+            } else {
+                let share = u128::from(prompt_size) * u128::from(size) / u128::from(self.bytes);
+                u64::try_from(share).unwrap_or_default()
+            };
+            PromptPrefix { link, size }
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use policy::SHORTEST_CACHED_PROMPT;
 
+use super::cache_markers::CacheMarkers;
 use super::letter_case::miscased_field;
 use super::media::{self, MediaSize};
 use super::{INLINE_MEDIA_BYTES, PromptChain, RequestBodyError, not_json};
@@ -35,6 +36,7 @@ pub(super) struct PromptSize {
     /// False if the body certainly has no signature or citation from another provider.
     pub(super) may_have_marks: bool,
     pub(super) index: JsonIndex,
+    markers: CacheMarkers,
 }
 
 impl PromptSize {
@@ -48,7 +50,7 @@ impl PromptSize {
         if !is_long || endpoint.is_input_only() {
             return None;
         }
-        PromptChain::new(body).map(Arc::new)
+        PromptChain::with_markers(body, &self.markers, self.has_media).map(Arc::new)
     }
 }
 
@@ -164,6 +166,7 @@ pub(super) fn measure(body: &str, max_depth: usize) -> Result<PromptSize, Reques
         names: scanner.names,
         may_have_marks: scanner.may_have_marks,
         index,
+        markers: scanner.markers,
     })
 }
 
@@ -178,6 +181,7 @@ struct PromptScanner<'a> {
     /// The field name whose value is the next token, with its escapes undecoded.
     name: Option<&'a [u8]>,
     names: FieldNames,
+    markers: CacheMarkers,
     /// The depth of the outermost open value that cannot contain media. Strings below it count as text.
     opaque: Option<usize>,
     object: InnermostObject,
@@ -220,6 +224,7 @@ impl<'a> PromptScanner<'a> {
             Token::Name(literal, info) => {
                 let name = self.count(literal, info);
                 self.names.add(name, info.has_escapes);
+                self.markers.observe(name);
                 self.name = Some(name);
                 if self.depth == 1 {
                     return self.top_level_name(literal);

@@ -1,5 +1,6 @@
 //! Reads what a request says about the model's reasoning, in any protocol.
 
+use crate::conversation::Effort;
 use crate::json_index::RawJson;
 use crate::json_view;
 
@@ -10,16 +11,23 @@ pub struct RequestedReasoning {
     pub is_off: bool,
     /// The tokens that the model may spend on reasoning, or 0 if the request states no such budget.
     pub budget: u64,
+    /// The budget that the requested effort stands for at a model that takes only a number, or 0.
+    pub budget_of_effort: u64,
 }
 
 impl RequestedReasoning {
+    /// Returns true if the request asks the model to reason.
+    pub fn is_on(self) -> bool {
+        !self.is_off && self.budget.max(self.budget_of_effort) > 0
+    }
+
     /// Reads one top-level field of the body. The provider judges values of the wrong type.
     pub(super) fn read(&mut self, name: &str, value: RawJson<'_>) {
         let is = |value: Option<RawJson<'_>>, json| value.is_some_and(|value| value.get() == json);
         match name {
-            "reasoning_effort" => self.is_off |= value.get() == "\"none\"",
+            "reasoning_effort" => self.add_effort(Some(value)),
             "reasoning" => {
-                self.is_off |= is(value.field("effort"), "\"none\"");
+                self.add_effort(value.field("effort"));
                 // OpenRouter's form.
                 self.add_budget(value.field("max_tokens"));
             }
@@ -40,6 +48,14 @@ impl RequestedReasoning {
                 self.add_budget(budget);
             }
             _ => {}
+        }
+    }
+
+    fn add_effort(&mut self, value: Option<RawJson<'_>>) {
+        let effort = value.and_then(|value| Effort::parse(value.get().trim_matches('"')));
+        if let Some(budget) = effort.map(Effort::budget_tokens) {
+            self.is_off |= budget == 0;
+            self.budget_of_effort = budget;
         }
     }
 
@@ -87,7 +103,16 @@ mod tests {
         ] {
             let mut reasoning = RequestedReasoning::default();
             reasoning.read(name, unindexed(value.as_bytes()));
-            assert_eq!(reasoning, RequestedReasoning { is_off, budget }, "{value}");
+            assert_eq!(
+                (reasoning.is_off, reasoning.budget),
+                (is_off, budget),
+                "{value}"
+            );
+            assert_eq!(
+                reasoning.is_on(),
+                budget > 0 || value.contains("high"),
+                "{value}"
+            );
         }
     }
 }

@@ -251,7 +251,7 @@ impl<'a> Estimate<'a> {
     fn estimate(&self, profile: &RequestProfile, choices: &[Choice]) -> Vec<Candidate> {
         let (policy, key) = (&self.call.live.policy, &self.call.caller.key);
         let predictor = &self.call.services.predictor;
-        let now = self.call.services.clock.now();
+        let now = self.call.started_at;
         let candidate =
             |it: &Choice| demand::candidate(policy, predictor, key, profile, it.model, now);
         let mut candidates = Vec::from_iter(choices.iter().map(candidate));

@@ -215,7 +215,15 @@ impl RequestProfile {
         let stated = self.max_output_tokens?;
         let bound = stated.min(model.max_output_tokens.unwrap_or(stated));
         (bound >= LOWEST_CEILING && OutputBound::can_be_written(self.endpoint)).then(|| {
-            let after_reasoning = self.reasoning.budget.saturating_add(ORDINARY_OUTPUT);
+            let RequestedReasoning {
+                budget,
+                budget_of_effort,
+                ..
+            } = self.reasoning;
+            // A translation gives an effort at most three quarters of the bound. If that budget changed
+            // between turns, Claude would lose its prompt cache.
+            let after_reasoning = budget.max(budget_of_effort).saturating_add(ORDINARY_OUTPUT);
+            let after_reasoning = after_reasoning.max(budget_of_effort / 3 * 4 + 4);
             after_reasoning.max(self.likely_output(model, predicted).saturating_mul(2))
         })
     }

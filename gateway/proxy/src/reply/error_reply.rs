@@ -182,8 +182,9 @@ impl ErrorReply {
             reply.message = format!("{rejection}; retry when requests in flight have ended");
         } else if has_end && wait > WAIT_STATED_MAX {
             // `retry-after` is capped below this wait, so the message must state the time.
-            let retry_at = now.plus(wait).to_string();
-            if !reply.message.contains(&retry_at) {
+            let retry_at = now.plus(wait);
+            let is_at_reset = retry_at.0.abs_diff(rejection.resets_at.0) < 1_000;
+            if !(is_at_reset && reply.message.contains("resets at")) {
                 reply.message = format!("{rejection}; retry at {retry_at}");
             }
         }

@@ -60,6 +60,8 @@ fn responses_that_fill_their_bound_are_cut_reported_and_stay_within_the_promise(
     assert_eq!(record["details"]["clamped"], expected, "{record}");
     let page = node.admin("GET", &format!("/requests/{id}")).text();
     assert!(page.contains("ended early"), "{page}");
+    let printed = node.printed(&format!("requests {id}"));
+    assert!(printed.contains("MAX_TOKENS LOWERED TO"), "{printed}");
 }
 
 #[test]
@@ -84,6 +86,38 @@ fn a_strict_budget_that_clamps_gives_a_ceiling_a_quarter() {
         let bound = clamped(&served(subagent.answer())).unwrap();
         assert!((8_192..25_000).contains(&bound), "{bound}");
     }
+}
+
+#[test]
+fn the_last_cents_of_a_strict_budget_are_worth_a_wait() {
+    let provider = Provider::start();
+    let limit = "budgets: [{limit_usd: 0.2, every: 1d, enforcement: strict, on_tight: clamp}]";
+    let node = Node::start(&provider.conf(limit));
+    let _running = provider.begin(&node, &claude_code(&["HOLD"]));
+    let mut waiting = send(&node, &claude_code(&["next"]));
+    eventually("it waits", || {
+        (node.metric("tyr_queued_requests", "") == 1.0).then_some(())
+    });
+    provider.release();
+    assert!(clamped(&served(waiting.answer())).unwrap() < 8_192);
+}
+
+#[test]
+fn a_lowered_bound_leaves_the_reasoning_of_an_effort_unchanged() {
+    let provider = Provider::start();
+    let node = Node::start(&provider.conf("budgets: [{limit_usd: 0.3, every: 1d}]"));
+    let body = json!({"model": "claude-haiku-4-5", "max_tokens": 64_000, "reasoning_effort": "high",
+        "messages": turns(&["HOLD"])});
+    let _running = [64_000, 16_384 + 8_192].map(|bound| {
+        let running = provider.begin(&node, &Ask::post("/v1/chat/completions", &body));
+        let sent = provider.last_request();
+        assert_eq!(
+            [&sent["max_tokens"], &sent["thinking"]["budget_tokens"]],
+            [bound, 16_384]
+        );
+        running
+    });
+    provider.release();
 }
 
 #[test]

@@ -28,6 +28,17 @@ fn forks_and_turns_after_a_gap_run_beside_each_other() {
 }
 
 #[test]
+fn a_long_message_stays_cached_after_its_marker_has_moved_on() {
+    let provider = Provider::start();
+    let node = Node::start(&provider.conf(LIMIT));
+    let document = words(150_000);
+    served(node.ask(&claude_code(&[&document])));
+    let _running = provider.begin(&node, &claude_code(&["HOLD"]));
+    served(node.ask(&claude_code(&[&document, "a", "go on"])));
+    provider.release();
+}
+
+#[test]
 fn a_prompt_that_the_provider_has_not_cached_is_not_trusted() {
     let prompt = format!("UNCACHED{}", words(25_000));
     for client in [claude_code, codex] {

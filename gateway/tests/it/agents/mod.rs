@@ -5,6 +5,7 @@ mod budgets;
 mod caches;
 mod refusals;
 mod stops;
+mod system_tier;
 
 use std::sync::{Arc, Condvar, Mutex};
 
@@ -78,10 +79,10 @@ impl Provider {
 
     /// Sends a request, and returns once the provider has it.
     fn begin(&self, node: &Node, ask: &Ask) -> Connection {
-        let before = self.upstream.count();
+        let before = self.upstream.seen().len();
         let connection = send(node, ask);
         eventually("the provider has the request", || {
-            (self.upstream.count() > before).then_some(())
+            (self.upstream.seen().len() > before).then_some(())
         });
         connection
     }

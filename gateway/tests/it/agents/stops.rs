@@ -95,6 +95,13 @@ fn a_stream_is_cancelled_unless_it_has_reasoned_and_the_key_has_no_history() {
             true,
         ),
         ("openai", "gpt-6-luna", json!({}), 0, false),
+        (
+            "openai",
+            "gpt-4o-mini",
+            json!({"reasoning_effort": "high"}),
+            0,
+            false,
+        ),
         ("openai", "gpt-6-luna", json!({}), 1, true),
         ("anthropic", "claude-opus-5", json!({}), 0, true),
         ("anthropic", "claude-opus-5", thinking.clone(), 0, false),

@@ -67,6 +67,8 @@ pub struct ActiveRequest {
     began: Instant,
     /// True once the attempt's response has begun and was counted as a success.
     has_succeeded: bool,
+    /// True once the model has really responded. The first event of a stream only promises that.
+    has_output: bool,
     is_overdue: bool,
     /// How long the response, or the first output of a stream, took.
     pub latency: Duration,
@@ -102,6 +104,7 @@ impl Upstream {
             max_backoff: self.config.longest_pause(),
             began: now,
             has_succeeded: false,
+            has_output: false,
             is_overdue: false,
             latency: Duration::ZERO,
             slot: None,
@@ -128,7 +131,7 @@ impl ActiveRequest {
 
     /// Marks the attempt as having waited long for its response, which helps to detect a hanging model.
     pub fn note_overdue(&mut self) {
-        if let Some(model) = self.scope.model.as_ref().filter(|_| !self.has_succeeded)
+        if let Some(model) = self.scope.model.as_ref().filter(|_| !self.has_output)
             && !std::mem::replace(&mut self.is_overdue, true)
         {
             self.endpoint.overdue.add(model, self.began);
@@ -142,16 +145,41 @@ impl ActiveRequest {
         model.is_some_and(|model| self.endpoint.overdue.is_unusual(model, self.began, now))
     }
 
-    /// Records a success as soon as the model begins to respond, so that a circuit breaker need not wait for
-    /// the end of a long stream to close. A failure may still follow. Only the first call has an effect.
+    /// Records the first event of a stream that has no output yet. It counts as a success, so that a circuit
+    /// breaker need not wait for long reasoning. But a model that hangs can still open streams, so while
+    /// others wait for it, only output counts.
+    pub fn opened(&mut self) {
+        if let Some(model) = &self.scope.model {
+            let overdue = &self.endpoint.overdue;
+            if std::mem::take(&mut self.is_overdue) {
+                overdue.end_wait(model, self.began, self.began.elapsed());
+            }
+            if overdue.has_waiting(model) {
+                return;
+            }
+        }
+        self.count_success();
+    }
+
+    /// Records a success as soon as the model has output, so that a circuit breaker need not wait for the end
+    /// of a long stream to close. A failure may still follow. Only the first call has an effect.
     pub fn succeeded(&mut self) {
+        if std::mem::replace(&mut self.has_output, true) {
+            return;
+        }
+        if let Some(model) = &self.scope.model {
+            let overdue_for = std::mem::take(&mut self.is_overdue).then(|| self.began.elapsed());
+            self.endpoint.overdue.note_success(model, overdue_for);
+        }
+        self.count_success();
+    }
+
+    fn count_success(&mut self) {
         if std::mem::replace(&mut self.has_succeeded, true) {
             return;
         }
         let now = clock::monotonic();
-        if let Some(model) = &self.scope.model {
-            let overdue_for = std::mem::take(&mut self.is_overdue).then(|| now - self.began);
-            self.endpoint.overdue.note_success(model, overdue_for);
+        if self.scope.model.is_some() {
             self.targets().for_each(|target| target.note_success(now));
         }
         self.for_each_circuit(|circuit| self.record_success(circuit, now));

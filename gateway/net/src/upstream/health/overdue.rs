@@ -76,6 +76,20 @@ impl OverdueAttempts {
         }
     }
 
+    /// Removes an attempt whose stream has begun, without a verdict on the model's other attempts.
+    pub(super) fn end_wait(&self, model: &str, began: Instant, waited: Duration) {
+        self.update(model, |waits| {
+            waits.began.remove(&began);
+            waits.longest_success = waits.longest_success.max(waited);
+        });
+    }
+
+    pub(super) fn has_waiting(&self, model: &str) -> bool {
+        let is_waiting = |waits: &ModelWaits| !waits.began.is_empty();
+        self.has_any.load(Ordering::Relaxed)
+            && self.models.lock().get(model).is_some_and(is_waiting)
+    }
+
     /// Returns true if the model has had no success since the attempt that `began` then became overdue, and
     /// that attempt has waited twice as long as any that succeeded.
     pub(super) fn is_unusual(&self, model: &str, began: Instant, now: Instant) -> bool {

@@ -68,14 +68,73 @@ fn a_long_conversation_keeps_its_first_and_its_last_links() {
     }
 }
 
+/// Returns the chain that admission has for a body, and the size of its prompt.
+fn of_request(body: &str) -> (std::sync::Arc<PromptChain>, u64) {
+    let facts =
+        crate::request::read_facts(body.as_bytes(), crate::ApiOperation::Messages, 64).unwrap();
+    (facts.chain.unwrap(), facts.prompt_bytes)
+}
+
+/// Returns the size of the longest prefix that `earlier` leaves for `later`, in thousands of bytes.
+fn known(earlier: &str, later: &str) -> u64 {
+    let body = |messages| format!(r#"{{"model":"m","system":"s","messages":[{messages}]}}"#);
+    let ((earlier, size), (later, _)) = (of_request(&body(earlier)), of_request(&body(later)));
+    let shared = earlier
+        .reusable_prefixes(size)
+        .filter(|it| later.links().contains(&it.link));
+    shared
+        .map(|prefix| (prefix.size + 500) / 1_000)
+        .max()
+        .unwrap()
+}
+
 #[test]
-fn a_prefix_has_the_size_of_its_text_even_before_an_image() {
-    let sizes = |last: usize, prompt_size| {
-        let messages = ["a".repeat(50_000), "b".repeat(998), "c".repeat(last - 2)];
-        let chain = chain(&json!({"system": "s".repeat(9_998), "input": messages}));
-        Vec::from_iter(chain.reusable_prefixes(prompt_size).map(|it| it.size))
+fn a_message_is_known_wherever_its_cache_marker_has_moved() {
+    let text = format!(r#""type": "text", "text": "{}""#, "a".repeat(50_000));
+    let marker = r#""cache_control": {"type": "ephemeral"}"#;
+    let user = |blocks: &str| format!(r#"{{"role": "user", "content": [{blocks}]}}"#);
+    let (plain, marked) = (format!("{{{text}}}"), format!("{{{text}, {marker}}}"));
+    let as_string = format!(r#"{{"role": "user", "content": "{}"}}"#, "a".repeat(50_000));
+    let asks = |question: &str| {
+        user(&format!(
+            r#"{marked}, {{"text": "{}"}}"#,
+            question.repeat(9_000)
+        ))
     };
-    assert_eq!(sizes(2_000, 63_002), [10_000, 63_002, 61_002, 60_002]);
-    let with_image = sizes(1_000_000, 61_002 + INLINE_MEDIA_BYTES);
-    assert_eq!(with_image[2..], [61_002, 60_002]);
+    for (earlier, later, expected) in [
+        (user(&marked), user(&plain), 50),
+        (user(&format!("{{{marker}, {text}}}")), user(&plain), 50),
+        (user(&marked), as_string, 50),
+        (user(&marked), user(&plain.replace("aa\"", "ab\"")), 0),
+        (asks("1"), asks("2"), 50),
+    ] {
+        let next_turn = format!(
+            "{later}, {}",
+            user(&format!(r#"{{"text": "go", {marker}}}"#))
+        );
+        assert_eq!(
+            known(&earlier, &next_turn),
+            expected,
+            "{}",
+            earlier.replace('a', "")
+        );
+    }
+}
+
+#[test]
+fn a_new_image_does_not_shrink_the_prefix_before_it() {
+    let text = says("user", &"a".repeat(50_000));
+    let source = json!({"type": "base64", "data": format!("iVBORw0KGgo{}", "A".repeat(1_000_001))});
+    let image = json!({"role": "user", "content": [{"type": "image", "source": source}]});
+    assert_eq!(
+        known(&format!("{text},{image}"), &format!("{text},{text}")),
+        50
+    );
+}
+
+#[test]
+fn a_search_finds_the_markers_that_admission_finds() {
+    let block = json!({"text": "a".repeat(5_000), "cache_control": {}});
+    let body = json!({"model": "m", "system": [block], "messages": [{"content": [block]}]});
+    assert_eq!(chain(&body), *of_request(&body.to_string()).0);
 }

@@ -260,7 +260,7 @@ async fn open(
     *meter = opening.meter;
     match &opening.result {
         Ok(_) if opening.has_content => account.note_first_event(),
-        Ok(_) => account.note_long_wait(),
+        Ok(_) => account.note_long_wait(None),
         // The HTTP client has counted the status 200 as a success of this address, so correct that.
         Err(failure) if failure.outcome().blames_server() => choice.progress.note_failure(),
         Err(_) => {}

@@ -53,7 +53,7 @@ impl Wait<'_> {
                 Ok(Err(_)) if wake_at < tick => account.checkpoint_if_due(clock::monotonic()),
                 Ok(Err(_)) => {
                     tick = clock::monotonic() + interval;
-                    account.note_long_wait();
+                    account.note_long_wait(account.suspect_at);
                     if self.begins_early {
                         // Ignore a failed write. The next iteration notices that the client has disconnected.
                         let _ = Box::pin(early_head::keep_alive(session, self.ctx, account)).await;

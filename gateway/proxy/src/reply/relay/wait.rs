@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use super::ResponseRelay;
 use crate::provider::outcome::error::AttemptError;
+use crate::settlement::account::LONG_WAIT;
 use crate::state::request_error::{RequestError, client_disconnected};
 
 /// How long a response is read after its client has disconnected. Streams have no total timeout.
@@ -27,6 +28,13 @@ const END_WAIT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the closing event of a stream that is otherwise complete.
 const CLOSING_EVENT_WAIT: Duration = Duration::from_secs(5);
+
+/// A stream without output is overdue after this time without a byte. Providers that send keep-alives while
+/// a model reasons send them more often.
+const OVERDUE_AFTER: Duration = Duration::from_secs(20);
+
+/// After this time without a byte, a stream without output counts against its model's health.
+const SUSPECT_AFTER: Duration = Duration::from_secs(60);
 
 /// The result of one wait for the provider's body.
 pub(super) enum RelayEvent {
@@ -202,12 +210,26 @@ impl ResponseRelay<'_> {
             return Some(RelayEvent::Failed(timeout));
         }
         self.account.checkpoint_if_due(now);
+        let silent_since = self.activity.last_received;
+        if self.watches_silence() && now >= silent_since + OVERDUE_AFTER {
+            self.account
+                .note_long_wait(Some(silent_since + SUSPECT_AFTER));
+        }
         let due = !self.keep_alive.is_zero() && now >= self.last_sent + self.keep_alive;
         if due {
             self.last_sent = now;
         }
         self.arm();
         due.then_some(RelayEvent::Quiet)
+    }
+
+    /// Returns true if a silence would be either reasoning or a hang. An operator who has set the timeouts
+    /// has said how long is normal, and a model server may have a long queue.
+    fn watches_silence(&self) -> bool {
+        let config = &self.upstream.config;
+        self.account.awaits_first_output()
+            && config.timeouts.idle_before_output > self.idle
+            && config.server.is_none()
     }
 
     /// Sets the timer to the earliest deadline.
@@ -218,6 +240,9 @@ impl ResponseRelay<'_> {
             .min(self.account.checkpoint_at());
         if !self.keep_alive.is_zero() {
             next = next.min(self.last_sent + self.keep_alive);
+        }
+        if self.watches_silence() {
+            next = next.min(clock::monotonic() + LONG_WAIT);
         }
         self.timer
             .as_mut()

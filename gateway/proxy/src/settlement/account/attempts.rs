@@ -40,6 +40,7 @@ impl RequestAccount {
             here: true,
         };
         self.in_attempt = true;
+        self.is_suspected = false;
         self.outcome = AttemptOutcome::SUCCESS;
         self.served = Some(served);
         self.active = active;
@@ -52,22 +53,27 @@ impl RequestAccount {
     /// Notes the model's first event other than a keep-alive, which counts as a success for its health.
     pub(crate) fn note_first_event(&mut self) {
         self.has_first_event = true;
-        if let Some(active) = &mut self.active {
-            active.succeeded();
+        let awaits_output = self.awaits_first_output();
+        match &mut self.active {
+            Some(active) if awaits_output => active.opened(),
+            Some(active) => active.succeeded(),
+            None => {}
         }
     }
 
     /// Notes that the attempt still waits for its model, so that a hang is noticed before it ends.
-    pub(crate) fn note_long_wait(&mut self) {
+    ///
+    /// From `suspect_at` on, the wait counts as a timeout for the model's health. The attempt goes on,
+    /// because the model may be reasoning, but other requests need not wait as long to learn of an outage.
+    pub(crate) fn note_long_wait(&mut self, suspect_at: Option<Instant>) {
         let Some(active) = &mut self.active else {
             return;
         };
         active.note_overdue();
-        // The attempt goes on, because the model may be reasoning. Other requests must not wait until its
-        // long timeout to learn of an outage.
         let now = clock::monotonic();
-        let is_due = |at: &mut Instant| *at <= now && active.is_unusually_late(now);
-        if self.suspect_at.take_if(is_due).is_some()
+        if suspect_at.is_some_and(|at| at <= now)
+            && active.is_unusually_late(now)
+            && !std::mem::replace(&mut self.is_suspected, true)
             && let Some(mut attempt) = self.sent_attempt()
         {
             let silent = AttemptError::FirstByteTimeout;

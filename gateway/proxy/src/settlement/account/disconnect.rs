@@ -112,7 +112,9 @@ impl RequestAccount {
     /// took. `None` if the model has not reasoned.
     fn reasoning_by_time(&self, model: &Model) -> Option<u64> {
         let is_reasoning_model = model.capabilities.supports(Capability::Reasoning) == Some(true);
-        let may_reason = is_reasoning_model && !self.request.profile.reasoning.is_off;
+        // The price list does not describe the models behind a proxy, so the request counts too.
+        let requested = self.request.profile.reasoning;
+        let may_reason = requested.is_on() || is_reasoning_model && !requested.is_off;
         let shown = self.meter.as_ref().and_then(Meter::has_reasoned);
         let active = self
             .active

@@ -32,6 +32,7 @@ impl RequestAccount {
             self.guard.origin.timeline.enter(Phase::Generation);
             if let Some(active) = &mut self.active {
                 active.latency = active.began().elapsed();
+                active.succeeded();
             }
         }
     }

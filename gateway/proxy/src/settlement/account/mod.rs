@@ -162,6 +162,8 @@ pub(crate) struct RequestAccount {
     unseen_reasoning: u64,
     /// When the attempt's silence begins to count against the model's health, if that is before its timeout.
     pub suspect_at: Option<Instant>,
+    /// True once the silence of the current attempt has counted against the model's health.
+    is_suspected: bool,
     /// True if the current attempt has sent the client's own credential to the provider.
     pub has_client_credential: bool,
     /// The permit to continue after the client has disconnected.
@@ -223,6 +225,7 @@ impl RequestAccount {
             is_client_gone: false,
             unseen_reasoning: 0,
             suspect_at: None,
+            is_suspected: false,
             has_client_credential: false,
             completion: OnceLock::new(),
         });
