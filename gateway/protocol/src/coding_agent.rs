@@ -6,22 +6,13 @@
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::header_text;
+
 /// A client that needs its own form of a final refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodingAgent {
     Codex,
     Opencode,
-}
-
-/// How to refuse a client for good, so that it stops and shows the message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FinalRefusal {
-    /// Replaces the protocol's status.
-    pub status: Option<u16>,
-    /// Replaces the protocol's error type and code.
-    pub kind_and_code: Option<&'static (&'static str, &'static str)>,
-    /// Replaces the headers that say when to retry.
-    pub headers: Vec<(HeaderName, String)>,
 }
 
 impl CodingAgent {
@@ -41,31 +32,34 @@ impl CodingAgent {
         }
     }
 
-    /// Returns the form of a refusal by a limit that will not have room soon.
-    pub fn final_refusal(self, is_budget: bool, message: &str) -> FinalRefusal {
-        let header = |name, value| vec![(HeaderName::from_static(name), value)];
-        match self {
-            // Codex stops at this type, and shows the header in place of the body's message.
-            Self::Codex => FinalRefusal {
-                status: None,
-                kind_and_code: Some(if is_budget {
-                    &("usage_limit_reached", "spend_limit_reached")
-                } else {
-                    &("usage_limit_reached", "rate_limit_exceeded")
-                }),
-                headers: header(
-                    "x-codex-promo-message",
-                    crate::header_text::encode(message.to_owned()),
-                ),
-            },
+    /// Returns the status on which the agent stops, if that is not the protocol's.
+    pub fn final_status(self, is_budget: bool) -> Option<u16> {
+        (self == Self::Opencode && is_budget).then_some(402)
+    }
+
+    /// Returns the error type and code on which the agent stops, if these are not the protocol's.
+    pub fn final_kind_and_code(self, is_budget: bool) -> Option<(&'static str, &'static str)> {
+        let code = if is_budget {
+            "spend_limit_reached"
+        } else {
+            "rate_limit_exceeded"
+        };
+        (self == Self::Codex).then_some(("usage_limit_reached", code))
+    }
+
+    /// Returns the header that takes the place of `retry-after` in a final refusal with this message.
+    pub fn final_header(self, message: &str) -> (HeaderName, String) {
+        let (name, value) = match self {
+            // Codex shows this header, and not the message in the body.
+            Self::Codex => (
+                "x-codex-promo-message",
+                header_text::encode(message.to_owned()),
+            ),
             // opencode retries any error whose text resembles a rate limit or a status, even `$500`. Without
             // a delay, its five retries end within seconds.
-            Self::Opencode => FinalRefusal {
-                status: is_budget.then_some(402),
-                kind_and_code: None,
-                headers: header("retry-after-ms", "0".to_owned()),
-            },
-        }
+            Self::Opencode => ("retry-after-ms", "0".to_owned()),
+        };
+        (HeaderName::from_static(name), value)
     }
 }
 

@@ -77,8 +77,8 @@ pub(crate) struct ErrorReply {
     pub extra_headers: Vec<(HeaderName, String)>,
     /// Overrides the HTTP status that `reason` would select.
     pub status: Option<u16>,
-    /// Overrides the error type and code that `reason` would select.
-    pub kind_and_code: Option<&'static (&'static str, &'static str)>,
+    /// Set if this is a final refusal in the form for a coding agent.
+    pub stops_agent: Option<CodingAgent>,
     /// True if the connection must be closed after the reply.
     pub close: bool,
 }
@@ -105,7 +105,7 @@ impl ErrorReply {
             refusing_limit: None,
             extra_headers: Vec::new(),
             status: None,
-            kind_and_code: None,
+            stops_agent: None,
             close: false,
         }
     }
@@ -199,15 +199,14 @@ impl ErrorReply {
         if self.limit.is_none() || !(is_budget || is_far || self.should_retry == Some(false)) {
             return None;
         }
-        let form = agent.final_refusal(is_budget, &self.message);
         let mut reply = Self {
             retry_after: None,
             should_retry: Some(false),
-            status: self.status.or(form.status),
-            kind_and_code: form.kind_and_code,
+            status: self.status.or(agent.final_status(is_budget)),
+            stops_agent: Some(agent),
             ..self.clone()
         };
-        reply.extra_headers.extend(form.headers);
+        reply.extra_headers.push(agent.final_header(&self.message));
         Some(reply)
     }
 
@@ -230,9 +229,11 @@ impl ErrorReply {
     /// The error body in `protocol`.
     pub(crate) fn body(&self, protocol: ClientProtocol, request_id: &str) -> Bytes {
         let (_, kind, code) = protocol.error(self.reason);
-        let (kind, code) = self
-            .kind_and_code
-            .map_or((kind, code), |&(kind, code)| (kind, Some(code)));
+        let is_budget = self.reason == ErrorReason::BudgetSpent;
+        let for_agent = self
+            .stops_agent
+            .and_then(|agent| agent.final_kind_and_code(is_budget));
+        let (kind, code) = for_agent.map_or((kind, code), |(kind, code)| (kind, Some(code)));
         let value = protocol.error_body(&ErrorBody {
             status: self.status(protocol).as_u16(),
             message: &self.message,

@@ -51,8 +51,9 @@ def configuration(
             "base_url": f"{provider}/v1",
         },
         "anthropic": {"kind": "anthropic", "base_url": provider},
-        "gemini": {"kind": "gemini", "base_url": provider},
-        "bedrock": {"kind": "bedrock", "base_url": provider},
+        # By default, Tyr reads on at these two after a client has left.
+        "gemini": {"kind": "gemini", "base_url": provider, "on_disconnect": "cancel"},
+        "bedrock": {"kind": "bedrock", "base_url": provider, "on_disconnect": "cancel"},
     }
     shared = {
         "allow_private_addresses": True,

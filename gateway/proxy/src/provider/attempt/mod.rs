@@ -28,7 +28,7 @@ pub(crate) mod truncation;
 mod wait;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_store::Phase;
 use gateway_config::live::Destination;
@@ -36,7 +36,7 @@ use gateway_net::clock;
 use gateway_net::upstream::{SendProgress, Upstream};
 use gateway_protocol::ApiOperation;
 use pingora_core::protocols::http::ServerSession;
-use policy::{Capabilities, Capability, Choice, Fault, RetryAction};
+use policy::{Capability, Choice, Fault, RetryAction};
 
 use self::amend::AMENDMENTS_MAX;
 use self::choice_queue::{ChoiceQueue, Priority};
@@ -123,20 +123,11 @@ pub(crate) async fn send_with_failover(
                 continue;
             }
         }
-        let config = &upstream.config;
         // A timeout rules out the provider's other models, so only another provider is a fallback.
-        let after_timeout = action_after_timeout(&config.retries.policy);
-        let has_fallback = after_timeout != RetryAction::Stop
-            && queue.has_promising(|other| provider_of(other) != provider);
-        let now = clock::monotonic();
-        let mut time_limits =
-            TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
-        let outlasts_timeout =
-            has_fallback || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey);
-        let is_silent = || reasons_silently(outgoing, account, live.destination(choice.model));
-        if is_stream && (!outlasts_timeout || is_silent()) {
-            time_limits.wait_for_reasoning(&config.timeouts, has_fallback);
-        }
+        let has_other_provider = queue.has_promising(|other| provider_of(other) != provider);
+        let to = live.destination(choice.model);
+        let (time_limits, outlasts_timeout) =
+            time_limits_at(to, outgoing, account, has_other_provider, start);
         let target = ChoiceTarget {
             choice,
             upstream: &upstream,
@@ -195,6 +186,28 @@ pub(crate) async fn send_with_failover(
     Box::pin(final_response(ctx, account, outgoing, last)).await
 }
 
+/// Returns the time limits for a choice that begins now, and whether a timeout there would lead to another
+/// attempt. `start` is when the request's first choice began.
+fn time_limits_at(
+    to: Destination<'_>,
+    outgoing: &OutgoingRequest<'_>,
+    account: &RequestAccount,
+    has_other_provider: bool,
+    start: Instant,
+) -> (TimeLimits, bool) {
+    let (config, is_stream) = (&to.upstream.config, outgoing.facts.stream);
+    let after_timeout = action_after_timeout(&config.retries.policy);
+    let has_fallback = has_other_provider && after_timeout != RetryAction::Stop;
+    let outlasts_timeout =
+        has_fallback || matches!(after_timeout, RetryAction::Retry | RetryAction::NextKey);
+    let now = clock::monotonic();
+    let mut limits = TimeLimits::new(&config.timeouts, is_stream, has_fallback, start, now);
+    if is_stream && (!outlasts_timeout || reasons_silently(outgoing, account, to)) {
+        limits.wait_for_reasoning(&config.timeouts, has_fallback);
+    }
+    (limits, outlasts_timeout)
+}
+
 /// Returns true if the model may reason about this request, and its stream shows no sign of that.
 fn reasons_silently(
     outgoing: &OutgoingRequest<'_>,
@@ -203,7 +216,7 @@ fn reasons_silently(
 ) -> bool {
     let capabilities = to.model.capabilities;
     // The price list does not know a deployment with a name of the operator's choice.
-    let is_unknown = capabilities == Capabilities::default();
+    let is_unknown = capabilities.is_unknown();
     to.profile.reasons_silently
         && !account.request.profile.reasoning.is_off
         && capabilities

@@ -100,8 +100,9 @@ fn a_new_process_admits_nothing_of_a_limit_that_is_spent() {
 /// Postgres is lost before the open request ends, so only the disk learns that its lease is returned.
 #[test]
 fn a_handover_releases_what_open_requests_did_not_use() {
-    let limits = "rate_limits: [{tokens: 3000, every: 1h, enforcement: strict}, \
-                  {tokens: 3000, every: 1d, enforcement: strict}]";
+    // The queues give up before the open request ends.
+    let limits = "rate_limits: [{tokens: 3000, every: 1h, enforcement: strict, queue: {timeout: 5s}}, \
+                  {tokens: 3000, every: 1d, enforcement: strict, queue: {timeout: 5s}}]";
     let mut few = Few::start(2, limits);
     let ask = |max_tokens: u64, mock: &str| {
         let body = json!({"model": "gpt-4o-mini", "max_tokens": max_tokens,
