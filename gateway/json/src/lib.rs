@@ -3,6 +3,7 @@
 //! [`index`] validates a document once and finds its values quickly. [`view`] reads a few values of a small
 //! one. [`object`] changes the fields of an object.
 
+pub mod hash;
 pub mod index;
 pub mod object;
 pub mod size;

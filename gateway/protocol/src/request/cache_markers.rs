@@ -32,7 +32,7 @@ impl CacheMarkers {
     /// Looks at the name of a field, which must be a slice of the body.
     #[inline(always)]
     pub(super) fn observe(&mut self, name: &[u8]) {
-        if name == NAME && self.count < MAX_MARKERS {
+        if matches!(name, b"cache_control") && self.count < MAX_MARKERS {
             self.addresses[self.count] = name.as_ptr().addr();
             self.count += 1;
         }
@@ -41,6 +41,9 @@ impl CacheMarkers {
     /// Returns the markers of a message or block, in order, as ranges of its JSON. Without these ranges, it
     /// is the JSON that the client would write without markers.
     pub(super) fn of(&self, part: RawJson<'_>) -> Vec<Range<usize>> {
+        if self.count == 0 {
+            return Vec::new();
+        }
         let start = part.get().as_ptr().addr();
         let is_inside = |address: &usize| (start..start + part.get().len()).contains(address);
         if !self.addresses[..self.count].iter().any(is_inside) {

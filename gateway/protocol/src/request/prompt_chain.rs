@@ -7,10 +7,8 @@
 //! For example, a turn has the system prompt S and the messages A, B and C, so its links are S, SA, SAB and
 //! SABC. The next turn adds D and E, and shares all four. A subagent with another task shares only S.
 
-use std::hash::Hasher;
-
+use gateway_json::hash::{PieceHasher, hash, join};
 use policy::PromptPrefix;
-use twox_hash::XxHash3_64;
 
 use super::INLINE_MEDIA_BYTES;
 use super::cache_markers::{self, CacheMarkers};
@@ -58,10 +56,6 @@ struct ChainBuilder<'a> {
     marked: Vec<PromptPrefix>,
 }
 
-fn join(parts: u64, hash: u64) -> u64 {
-    XxHash3_64::oneshot_with_seed(parts, &hash.to_le_bytes())
-}
-
 fn role(message: RawJson<'_>) -> Option<&str> {
     Some(message.field("role")?.get().trim_matches('"'))
 }
@@ -85,28 +79,24 @@ impl ChainBuilder<'_> {
     fn add(&mut self, part: RawJson<'_>) -> PromptPrefix {
         let json = part.get().as_bytes();
         let markers = self.markers.of(part);
-        let hash = if markers.is_empty() {
-            XxHash3_64::oneshot(json)
+        let whole = if markers.is_empty() {
+            hash(json)
         } else {
-            let (mut hasher, mut start) = (XxHash3_64::new(), 0);
+            let (mut hasher, mut start) = (PieceHasher::default(), 0);
             for marker in markers {
-                hasher.write(&json[start..marker.start]);
-                let marked = self.prefix(hasher.finish(), marker.start);
+                let marked = self.prefix(hasher.add(&json[start..marker.start]), marker.start);
                 self.links.push(marked.link);
                 self.marked.push(marked);
                 start = marker.end;
             }
-            hasher.write(&json[start..]);
             if let Some(pieces) = cache_markers::with_plain_content(part) {
-                let mut plain = XxHash3_64::new();
-                pieces
-                    .iter()
-                    .for_each(|piece| plain.write(piece.as_bytes()));
-                self.marked.push(self.prefix(plain.finish(), json.len()));
+                let mut plain = PieceHasher::default();
+                let [.., plain] = pieces.map(|piece| plain.add(piece.as_bytes()));
+                self.marked.push(self.prefix(plain, json.len()));
             }
-            hasher.finish()
+            hasher.add(&json[start..])
         };
-        let prefix = self.prefix(hash, json.len());
+        let prefix = self.prefix(whole, json.len());
         (self.parts, self.bytes) = (prefix.link ^ self.tools, prefix.size);
         prefix
     }
@@ -133,7 +123,7 @@ impl PromptChain {
         let tools = parts.tools.map_or("", RawJson::get);
         let mut builder = ChainBuilder {
             markers,
-            tools: XxHash3_64::oneshot(tools.as_bytes()),
+            tools: hash(tools.as_bytes()),
             parts: 0,
             bytes: tools.len() as u64,
             links: Vec::with_capacity(64),
