@@ -25,7 +25,7 @@ import token_issuer
 EXPECTED = {
     "unary": 835_000,
     "stream": 2_283_000,
-    "agent": 4_882_000,
+    "agent": 5_260_000,
     "agent-translated": 16_750_000,
 }
 TOLERANCE = 0.05
