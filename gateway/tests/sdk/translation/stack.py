@@ -50,8 +50,13 @@ def configuration(
             "responses_api": False,
             "base_url": f"{provider}/v1",
         },
-        "anthropic": {"kind": "anthropic", "base_url": provider},
-        # By default, Tyr reads on at these two after a client has left.
+        # By default, Tyr reads on at these three after a client has left: the first has reasoned for
+        # a key without a history, and the others bill the whole response anyway.
+        "anthropic": {
+            "kind": "anthropic",
+            "base_url": provider,
+            "on_disconnect": "cancel",
+        },
         "gemini": {"kind": "gemini", "base_url": provider, "on_disconnect": "cancel"},
         "bedrock": {"kind": "bedrock", "base_url": provider, "on_disconnect": "cancel"},
     }
