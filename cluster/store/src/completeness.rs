@@ -98,14 +98,11 @@ impl Completeness {
             state: SourceState::Job,
         }));
         sources.sort_by(|a, b| (a.stored_until, &a.name).cmp(&(b.stored_until, &b.name)));
-        let mut lost = Vec::new();
-        if store.dialect().has_usage_gaps {
-            let mut select = Statement::new("SELECT CAST(");
-            select.push(array);
-            select.push("(from_ms, until_ms) AS TEXT) FROM usage_gap ORDER BY from_ms");
-            let gaps: Vec<[u64; 2]> = json_rows(store, &select, "read the gaps")?;
-            lost.extend(gaps.iter().map(|it| Timestamp(it[0])..Timestamp(it[1])));
-        }
+        let mut select = Statement::new("SELECT CAST(");
+        select.push(array);
+        select.push("(from_ms, until_ms) AS TEXT) FROM usage_gap ORDER BY from_ms");
+        let gaps: Vec<[u64; 2]> = json_rows(store, &select, "read the gaps")?;
+        let lost = Vec::from_iter(gaps.iter().map(|it| Timestamp(it[0])..Timestamp(it[1])));
         Ok(Self { sources, lost })
     }
 

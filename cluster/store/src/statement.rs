@@ -65,8 +65,6 @@ pub(super) fn json_rows<T: DeserializeOwned>(
 /// The SQL fragments that differ between SQLite and Postgres.
 #[derive(Clone, Copy, Debug)]
 pub struct SqlDialect {
-    /// True if the database has the table `usage_gap`. A restore of SQLite keeps all usage.
-    pub(super) has_usage_gaps: bool,
     /// The suffix that casts a text expression to JSON. Empty if the database needs no cast.
     pub(super) json_cast: &'static str,
     /// The function that makes a JSON array of its arguments.

@@ -134,6 +134,8 @@ fn a_restore_exports_no_record_again_and_skips_none() {
         }
         assert_eq!(node.command("restore saved.db").code, 0);
         node.start_again();
+        let report = node.command("usage");
+        assert_eq!(report.stderr.contains("may have lost"), is_database_lost);
         ids.extend(send(&node, "ann", 2));
         exported.await_ids(&ids);
         node.restart_at(&today());

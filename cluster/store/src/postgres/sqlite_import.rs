@@ -37,7 +37,7 @@ const HAS_DATA: &str = "
 const CLEAR: &str = "
     DELETE FROM entity_revision; DELETE FROM leader_term; DELETE FROM leader_outcome;
     DELETE FROM usage_coverage; DELETE FROM usage_export; DELETE FROM usage_export_day;
-    DELETE FROM usage_export_erasure; DELETE FROM usage_delivered";
+    DELETE FROM usage_export_erasure; DELETE FROM usage_delivered; DELETE FROM usage_gap";
 
 /// Removes the sums that triggers have computed from the copied records. The sums of the SQLite
 /// file replace them, because these also cover records that retention has removed. `usage_coverage`
@@ -52,7 +52,7 @@ const CONTINUE_SEQUENCE: &str =
 
 /// The tables after `usage_record`, in the order in which every transaction locks them. Heartbeats are not copied,
 /// because they are useless in another store.
-const TABLES: [(&str, &str); 24] = [
+const TABLES: [(&str, &str); 25] = [
     (
         "usage_summary",
         "length_ms, began_ms, node, group_hash, virtual_key, team, customer, user_name, model, \
@@ -93,6 +93,7 @@ const TABLES: [(&str, &str); 24] = [
     ),
     ("usage_export_erasure", "url, name, body"),
     ("usage_delivered", "url, request_id"),
+    ("usage_gap", "from_ms, until_ms"),
     (
         "refusal_summary",
         "by_key, began_ms, virtual_key, team, customer, cause, writer, batch, requests, admitted",

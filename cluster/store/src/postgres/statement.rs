@@ -22,7 +22,6 @@ const SELECT_WRITERS: &str = "
 const WRITERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
-    has_usage_gaps: true,
     json_cast: "::jsonb",
     json_array: "json_build_array",
     for_each_row: ["LATERAL (SELECT * FROM ", " OFFSET 0) AS found"],

@@ -24,6 +24,15 @@ use crate::error::{BackupError, StoreError};
 const SELECT_LAST_CHANGE: &str = "SELECT coalesce(max(at_ms), 0) FROM audit_log";
 const SELECT_ERASURES: &str = "SELECT name FROM audit_log WHERE action = 'erase' AND at_ms > ?1";
 
+pub(super) const CREATE_GAPS: &str = include_str!("../migrations/0020_usage_gap.sql");
+
+// The backup is at least as new as its last record or change. A request that began up to an hour before that
+// may still have been running.
+const SELECT_GAP_START: &str = "
+    SELECT max(0, coalesce(max(at_ms), 0) - 3600000) FROM (
+        SELECT max(started_at_ms) AS at_ms FROM usage_record UNION ALL SELECT max(at_ms) FROM audit_log)";
+const INSERT_GAP: &str = "INSERT OR IGNORE INTO usage_gap VALUES (?1, ?2)";
+
 /// What the restore of a backup has kept from the replaced database, and what it has undone.
 #[derive(Debug, Default)]
 pub struct RestoreSummary {
@@ -108,6 +117,9 @@ impl SqliteRestore {
         let unwritable = failed("write the restored database");
         let mut summary = RestoreSummary::default();
         let transaction = self.restored.transaction().map_err(unwritable)?;
+        transaction.execute_batch(CREATE_GAPS).map_err(unwritable)?;
+        let gap_start = transaction.query_row(SELECT_GAP_START, [], |row| row.get(0));
+        let gap = [gap_start.map_err(unwritable)?, crate::signed(change.at.0)];
         let intact = self.replaced.as_ref().filter(|replaced| {
             integrity::verify(replaced).is_ok() && has_rows(replaced, "entity_revision")
         });
@@ -131,11 +143,14 @@ impl SqliteRestore {
             // The counters of the replaced database also include usage whose records retention has removed.
             cells::raise_totals(&transaction, replaced).map_err(unwritable)?;
             // No trigger adds the copied records to the histograms, and erasures may wait for an export.
-            for table in ["usage_histogram", "usage_export_erasure"] {
+            for table in ["usage_histogram", "usage_export_erasure", "usage_gap"] {
                 later_usage::copy_table(replaced, &transaction, table).map_err(
                     |(CopyError::Read(error) | CopyError::Write(error))| unwritable(error),
                 )?;
             }
+        }
+        if !summary.is_complete {
+            transaction.execute(INSERT_GAP, gap).map_err(unwritable)?;
         }
         if has_rows(&transaction, "site_state") {
             let site = intact.filter(|replaced| has_rows(replaced, "site_state"));

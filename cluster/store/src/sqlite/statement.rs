@@ -9,7 +9,6 @@ use crate::record::UsageRecord;
 use crate::statement::{SqlDialect, SqlStore, SqlValue, Statement};
 
 pub(super) const DIALECT: SqlDialect = SqlDialect {
-    has_usage_gaps: false,
     json_cast: "",
     json_array: "json_array",
     for_each_row: ["", ""],

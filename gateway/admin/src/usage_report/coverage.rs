@@ -92,7 +92,7 @@ impl ReportCoverage {
         self.stored_until = completeness.stored_until().map(|it| zone.to_rfc3339(it));
         if let Some(from) = completeness.lost_from(range).map(|it| zone.to_rfc3339(it)) {
             let message = format!(
-                "a restore or failover of the database has lost usage records after {from}"
+                "a restore or failover of the database may have lost usage records after {from}"
             );
             self.add_gap("records_lost", &message);
         }
