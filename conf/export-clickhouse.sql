@@ -7,7 +7,7 @@
 CREATE TABLE IF NOT EXISTS usage (
     request_id String, started_at_ms UInt64, key String, person String, team String, customer String, user String,
     provider String, model_served String, status UInt16, basis String, cost_nano_usd UInt64,
-    usage Map(String, UInt64), tags Map(String, String), file String,
+    usage Map(String, UInt64), tags Map(String, String), session String, agent String, file String,
     day Date MATERIALIZED toDate(intDiv(started_at_ms, 1000), 'UTC')
 ) ENGINE = ReplacingMergeTree PARTITION BY toMonday(day) ORDER BY (day, request_id);
 
@@ -28,7 +28,7 @@ INSERT INTO usage
 SELECT *, _file FROM s3({url:String} || '/usage/*.jsonl.gz', {key:String}, {secret:String}, 'JSONEachRow',
     'request_id String, started_at_ms UInt64, key String, person String, team String, customer String, user String,
     provider String, model_served String, status UInt16, basis String, cost_nano_usd UInt64,
-    usage Map(String, UInt64), tags Map(String, String)')
+    usage Map(String, UInt64), tags Map(String, String), session String, agent String')
 WHERE _file > (SELECT max(file) FROM loaded);
 
 INSERT INTO loaded SELECT max(file) FROM usage;
@@ -36,7 +36,7 @@ INSERT INTO loaded SELECT max(file) FROM usage;
 -- An erased record is inserted again with the pseudonym. The merge then removes the row with the name.
 INSERT INTO usage
 SELECT old.* REPLACE (
-    named.pseudonym AS user,
+    named.pseudonym AS user, if(old.session = '', '', named.pseudonym) AS session, '' AS agent,
     mapApply((tag, value) -> (tag, if(value = named.name, named.pseudonym, value)), old.tags) AS tags
 )
 FROM usage AS old JOIN (

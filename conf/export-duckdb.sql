@@ -6,7 +6,7 @@ BEGIN;
 CREATE TABLE IF NOT EXISTS usage (
     request_id VARCHAR, started_at_ms BIGINT, key VARCHAR, person VARCHAR, team VARCHAR, customer VARCHAR,
     "user" VARCHAR, provider VARCHAR, model_served VARCHAR, status INTEGER, basis VARCHAR, cost_nano_usd UBIGINT,
-    usage MAP(VARCHAR, UBIGINT), tags MAP(VARCHAR, VARCHAR), file VARCHAR, day DATE
+    usage MAP(VARCHAR, UBIGINT), tags MAP(VARCHAR, VARCHAR), session VARCHAR, agent VARCHAR, file VARCHAR, day DATE
 );
 
 -- Manifests and erasures are read before the records, so that none of their records can be missing.
@@ -34,11 +34,12 @@ SELECT * EXCLUDE (filename), parse_filename(filename) AS file, epoch_ms(started_
 FROM read_ndjson(getvariable('files'), filename = true, columns = {
     request_id: 'VARCHAR', started_at_ms: 'BIGINT', key: 'VARCHAR', person: 'VARCHAR', team: 'VARCHAR',
     customer: 'VARCHAR', "user": 'VARCHAR', provider: 'VARCHAR', model_served: 'VARCHAR', status: 'INTEGER',
-    basis: 'VARCHAR', cost_nano_usd: 'UBIGINT', usage: 'MAP(VARCHAR, UBIGINT)', tags: 'MAP(VARCHAR, VARCHAR)'
+    basis: 'VARCHAR', cost_nano_usd: 'UBIGINT', usage: 'MAP(VARCHAR, UBIGINT)', tags: 'MAP(VARCHAR, VARCHAR)',
+    session: 'VARCHAR', agent: 'VARCHAR'
 });
 
 UPDATE usage SET
-    "user" = erased.pseudonym,
+    "user" = erased.pseudonym, session = if(session IS NULL, NULL, erased.pseudonym), agent = NULL,
     tags = map(map_keys(tags), [if(tag = erased.name, erased.pseudonym, tag) FOR tag IN map_values(tags)])
 FROM (
     SELECT * FROM (SELECT DISTINCT "user" AS name FROM usage) JOIN erasures ON sha256(salt || name) = sha256

@@ -81,6 +81,9 @@ fn record(number: u64, counters: &[Arc<str>]) -> UsageRecord {
         end: EndReason::Success,
         upstream_request_id: Some("req_0123456789abcdef".to_owned()),
         tags: Default::default(),
+        session: None,
+        agent: None,
+        cache_facts: None,
         details: None,
         objects: Vec::new(),
         charges: vec![

@@ -10,6 +10,7 @@
 //! - `tyr-store` writes the records of these files to the store, then removes the files. It also
 //!   writes revocations that were made while the store was unreachable. It may be slow or fail.
 //! - `tyr-retention` removes expired rows from the store.
+//! - `tyr-sessions` adds up the sessions of agents, and finds their cache misses.
 //! - `tyr-cluster` does periodic work on its own runtime and never waits for a disk. In a cluster
 //!   it also communicates with the other nodes.
 //! - `tyr-cluster-store`, only in a cluster, executes the store requests of `tyr-cluster`.
@@ -53,6 +54,7 @@ mod node;
 mod restore;
 mod retention;
 mod runtime;
+mod sessions;
 pub mod site;
 mod status;
 #[cfg(test)]

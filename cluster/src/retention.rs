@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use cluster_store::site::SiteStore;
 use cluster_store::{
-    RetainedData, Retention, SqlStore, Store, StoreError, content, expiry, export,
+    RetainedData, Retention, SqlStore, Store, StoreError, content, expiry, export, sessions,
 };
 use policy::{Clock, Timestamp};
 use tokio::time::sleep;
@@ -217,6 +217,7 @@ impl Purger {
         let mut steps: Vec<Step<'_>> = vec![
             Box::new(|| purger.store.maintain_summary()),
             Box::new(|| expiry::purge_intervals(sql)),
+            Box::new(|| sessions::purge(sql)),
             Box::new(|| Ok(purger.store.expire_objects()? > 0)),
         ];
         if let Some(store) = purger.store.postgres() {
@@ -299,7 +300,7 @@ async fn take_turns(steps: Vec<Step<'_>>, status: &NodeStatus) {
 
 /// Pauses after a batch, because SQLite has one writer and its lock is not fair. While new usage
 /// records wait, they get up to as much time as the batch took.
-async fn yield_to_writers(batch_time: Duration, status: &NodeStatus) {
+pub(crate) async fn yield_to_writers(batch_time: Duration, status: &NodeStatus) {
     let deadline = Instant::now() + batch_time;
     loop {
         sleep(BATCH_PAUSE.min(batch_time / 2)).await;

@@ -65,7 +65,7 @@ def start_postgres(
 def start_fleet(
         processes: harness.Processes, profile: str, upstream: int | str, count: int, limit: int = 50,
         threads: int | None = None, seconds: float = 60, more: str = "",
-        route: Callable[[str], str] = str, models: str = "") -> list[Node]:
+        route: Callable[[str], str] = str, models: str = "", providers: str = "") -> list[Node]:
     """`count` nodes that are ready; with one there is no cluster, but its store is Postgres too.
 
     `route` takes the URL of the database, and returns the one that the nodes use.
@@ -97,7 +97,7 @@ def start_fleet(
   grpc: {{port: {grpc}}}
 """
         config = harness.tyr_config(
-            folder, listen, admin, upstream, limit, threads, host=host, role="admin", models=models,
+            folder, listen, admin, upstream, limit, threads, host=host, role="admin", models=models, providers=providers,
             store="{type: postgres, url: env.TYR_LOADTEST_POSTGRES}", more=more + (cluster if count > 1 else ""))
         process = harness.Process(f"n{number}", [harness.binary("tyr", profile), "serve", "--conf", config], base, {**processes.env, **env})
         processes.all.append(process)

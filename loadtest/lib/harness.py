@@ -152,11 +152,11 @@ def start_mock(processes: Processes, profile: str, *args: str, host: str = "127.
 def tyr_config(
         folder: str | pathlib.Path, listen: int, admin: int, upstream: int | str, limit: int, threads: int | None,
         host: str = "127.0.0.1", role: str = "viewer", store: str | None = None, more: str = "",
-        sheds_load: bool = False, models: str = "") -> pathlib.Path:
+        sheds_load: bool = False, models: str = "", providers: str = "") -> pathlib.Path:
     """A node with everything on: keys, limits, budget, prices, store; far from any limit but one.
 
     A measurement saturates the node on purpose, so by default it refuses nothing for being late.
-    `models` are further lines of the list of models.
+    `models` and `providers` are further lines of those lists.
     """
     hashed = {name: hashlib.sha256(key.encode()).hexdigest() for name, key in KEYS.items()}
     text = f"""version: 1
@@ -183,7 +183,7 @@ providers:
     base_url: {origin(upstream)}/v1
     allow_private_addresses: true
     keys: [{{name: main, value: env.TYR_LOADTEST_UPSTREAM}}]
-models:
+{providers}models:
   - {{name: claude-haiku-4-5, provider: anthropic, price: {{input: 1, output: 5}}, max_output_tokens: 64000}}
   - {{name: gpt-4o-mini, provider: openai, price: {{input: 0.15, cached_input: 0.075, output: 0.60}}, max_output_tokens: 16384}}
 {models}customers:

@@ -14,6 +14,7 @@
 mod admit;
 mod applicable_scopes;
 mod backoff;
+mod cache_miss;
 mod cache_predictor;
 mod calendar;
 mod capability;
@@ -65,6 +66,7 @@ pub use admit::{
 };
 pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
 pub use backoff::Backoff;
+pub use cache_miss::{CacheFacts, CacheMiss, MissCause, PromptDigests, Turn, Verdict, judge_turns};
 pub use cache_predictor::{CachePredictor, PromptPrefix, SHORTEST_CACHED_PROMPT};
 pub use capability::{Capabilities, Capability};
 pub use container_sessions::CONTAINER_SESSION_MINUTES;

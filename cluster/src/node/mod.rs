@@ -76,6 +76,7 @@ pub struct Node {
     recovery: Arc<StoreRecovery>,
     retention: Arc<OnceLock<Retention>>,
     purger: Worker,
+    sessions: Worker,
     journal: Journal,
     driver: Driver,
     cluster: Option<ClusterHandle>,
@@ -184,6 +185,7 @@ fn start_with(
         Arc::clone(&clock),
         cluster.is_some(),
     )?;
+    let sessions = crate::sessions::start(Arc::clone(&store), Arc::clone(&status))?;
     let (recorder, recovering) = (journal.recorder(), Arc::clone(&recovery));
     let driver = Driver::start(clock, recorder, entities.clone(), recovering, mesh)?;
     let cells = known.into_cells(now);
@@ -200,6 +202,7 @@ fn start_with(
         recovery,
         retention,
         purger,
+        sessions,
         journal,
         driver,
         cluster,
@@ -312,6 +315,7 @@ impl Node {
         }
         self.journal.stop();
         self.purger.stop();
+        self.sessions.stop();
         self.store.close();
         let status = self.status.snapshot();
         if status.records_held > 0 {

@@ -5,7 +5,7 @@
 
 use policy::Timestamp;
 
-use super::resolution::DAY_MS;
+use super::resolution::{DAY_MS, Resolution};
 use super::statement::{SqlStore, Statement, json_rows};
 use super::summary::SummaryQuery;
 use crate::error::StoreError;
@@ -73,7 +73,8 @@ fn lacks_records(
     let periods = query.periods.iter();
     let mut days: Vec<u64> = periods
         .flat_map(|period| query.segments(period, Timestamp::NEVER))
-        .filter_map(|segment| segment.sums.is_none().then_some(segment.millis))
+        // The sums of sessions are removed with their records.
+        .filter_map(|it| (it.sums.is_none() || query.is_of_sessions()).then_some(it.millis))
         .filter(|range| range.start < records_from.0)
         .flat_map(|range| range.start / DAY_MS..range.end.min(records_from.0).div_ceil(DAY_MS))
         .collect();
@@ -88,12 +89,9 @@ fn lacks_records(
             .push(if index == 0 { "(" } else { ", " })
             .push_number(day * DAY_MS);
     }
-    // Daily sums do not record which model was requested. So that filter is dropped, and any daily sum counts
-    // as a possible match.
+    // Daily sums lack some attributes. Their filters are dropped, so that any daily sum counts as a possible match.
     let mut query = query.clone();
-    query
-        .only
-        .retain(|(group, _)| *group != crate::UsageGroup::RequestedModel);
+    query.only.retain(|(group, _)| Resolution::DAYS.has(group));
     select.push(")").push_filters(&query, store.dialect());
     Ok(!store.texts(select.push(" LIMIT 1"))?.is_empty())
 }

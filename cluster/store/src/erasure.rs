@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::content::ContentStore;
 use super::statement::Statement;
 use super::summary::SUMMARY_TABLES;
-use crate::{StoreError, UsageRecord};
+use crate::{StoreError, UsageRecord, sessions};
 
 /// Limits an erasure to one team or customer, because applications may use one user name for
 /// different people.
@@ -59,6 +59,10 @@ impl UsageRecord {
         };
         for value in self.tags.values_mut().filter(|value| **value == name) {
             pseudonym.clone_into(value);
+        }
+        if let Some(session) = &mut self.session {
+            pseudonym.clone_into(session);
+            (self.agent, self.cache_facts) = (None, None);
         }
         let [old, new] = [&name, pseudonym].map(|it| CounterId::prefix(ScopeKind::User, it));
         for charge in &mut self.charges {
@@ -153,9 +157,15 @@ impl ContentStore {
         };
         let mut select = Statement::new("SELECT request_id FROM usage_record");
         user.filter(&mut select).push(" LIMIT 1000");
+        let has_sessions = store.has_table("session_summary")?;
         let mut records = 0;
         while let ids @ [_, ..] = &store.texts(&select)?[..] {
             let mut update = rename("usage_record", user.name, pseudonym);
+            if has_sessions {
+                // A client chooses the ids of its sessions, so they may contain the name too.
+                update.push(", agent = NULL, cache_facts = NULL, session = CASE WHEN session IS NOT NULL THEN ");
+                update.push_text(pseudonym).push(" END");
+            }
             for column in [
                 ", charges = replace(charges, ",
                 ", details = replace(details, ",
@@ -173,6 +183,15 @@ impl ContentStore {
                     .push_list(ids.iter().map(String::as_str)),
             )?;
             records += ids.len() as u64;
+        }
+        if has_sessions {
+            let updates = sessions::TABLES.map(|table| {
+                let mut update = rename(table, user.name, pseudonym);
+                user.filter(update.push(", agent = '', session = ").push_text(pseudonym));
+                update
+            });
+            // This waits for a round that has read the name, so that its rows are renamed too.
+            store.execute_if(&Statement::new(sessions::NEXT_ROUND), &updates)?;
         }
         for table in self.existing_tables(
             &[&SUMMARY_TABLES[..], &["usage_rollup", "rejection_summary"]].concat(),

@@ -279,7 +279,8 @@ impl Round<'_> {
         let end = self.fence.min(after + WINDOW);
         let mut select = Statement::new("SELECT found.* FROM ");
         by_sequence(&mut select, store, Selected::Records, after, end);
-        let mut records = store.records(&select)?;
+        let records = store.records(&select)?.into_iter();
+        let mut records = Vec::from_iter(records.map(UsageRecord::public));
         if records.is_empty() {
             // Retention, and records that were sent twice, leave long runs of unused numbers.
             let mut select = Statement::new("SELECT CAST(coalesce(min(first) - 1, ");

@@ -42,6 +42,7 @@ mod refusals;
 mod resolution;
 mod retention;
 mod search;
+pub mod sessions;
 pub mod site;
 pub mod site_contact;
 pub mod site_overview;

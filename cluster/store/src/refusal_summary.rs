@@ -148,7 +148,7 @@ pub(crate) fn read(
     let (Some(first), Some(last)) = (query.periods.first(), query.periods.last()) else {
         return Ok(None);
     };
-    if !query.only.iter().all(|(group, _)| group.is_owner()) {
+    if query.is_of_sessions() || !query.only.iter().all(|(group, _)| group.is_owner()) {
         return Ok(None);
     }
     let expired = expiry::cutoff(store, Duration::from_millis(INTERVALS_KEPT_MS))?;

@@ -34,6 +34,9 @@ pub(crate) enum Detail {
     Teams = 1,
     Keys = 2,
     Everything = 3,
+    /// Only the usage of sessions has this level, and only its cache misses have the next.
+    Sessions = 4,
+    Misses = 5,
 }
 
 /// One kind of precomputed usage sums: the length of their intervals, and how finely they are grouped.
@@ -57,6 +60,11 @@ pub(crate) struct Segment {
 impl Resolution {
     pub(crate) const DAYS: Self = Self::summary(DAY_MS, Detail::Everything);
     pub(crate) const FIVE_MINUTES: Self = Self::summary(5 * MINUTE_MS, Detail::Models);
+
+    /// The rows of `session_summary`.
+    pub(crate) const SESSIONS: Self = Self::rollup(5 * MINUTE_MS, Detail::Sessions);
+    /// The rows of `cache_miss`, each of which has one request.
+    pub(crate) const MISSES: Self = Self::rollup(1, Detail::Misses);
 
     /// The resolutions of `usage_histogram`, longest first.
     pub(crate) const HISTOGRAMS: [Self; 3] = [
@@ -95,7 +103,7 @@ impl Resolution {
         }
     }
 
-    fn has(self, group: &UsageGroup) -> bool {
+    pub(crate) fn has(self, group: &UsageGroup) -> bool {
         use UsageGroup::*;
         let needed = match group {
             Credential | RequestedModel if !self.is_rollup => return false,
@@ -103,6 +111,8 @@ impl Resolution {
             Team | Customer | RequestedModel => Detail::Teams,
             Key | Person => Detail::Keys,
             User | Tag(_) | Credential => Detail::Everything,
+            Session | Agent => Detail::Sessions,
+            CacheMiss => Detail::Misses,
         };
         self.detail >= needed
     }
@@ -114,6 +124,20 @@ impl SummaryQuery {
     #[must_use]
     pub fn needs_records(&self) -> bool {
         !self.can_read(Resolution::DAYS)
+    }
+
+    /// Returns true if the query groups or filters by session, subagent or cache miss. The report then has only
+    /// the usage of sessions.
+    #[must_use]
+    pub fn is_of_sessions(&self) -> bool {
+        !self.can_read(Resolution::rollup(HOUR_MS, Detail::Everything))
+    }
+
+    /// Returns true if the query groups or filters by cache miss. The report then counts misses as requests,
+    /// missed tokens as input, and what these cost more than cached ones as the cost.
+    #[must_use]
+    pub fn is_of_misses(&self) -> bool {
+        !self.can_read(Resolution::SESSIONS)
     }
 
     /// Estimates the work of reading this report beyond its daily sums, in arbitrary units. Callers use it to
@@ -141,6 +165,14 @@ impl SummaryQuery {
         period: &Range<Timestamp>,
         rollups_from: Timestamp,
     ) -> Vec<Segment> {
+        if self.is_of_sessions() {
+            let sums = if self.is_of_misses() {
+                Resolution::MISSES
+            } else {
+                Resolution::SESSIONS
+            };
+            return divide(period.start.0..period.end.0, &[(sums, 0)]);
+        }
         // Avoid the oldest day of the sums that expire early, which are all but the daily ones. They expire
         // by the store's clock, which may be ahead.
         let kept_from = self.now.0.saturating_sub(INTERVALS_KEPT_MS - DAY_MS);

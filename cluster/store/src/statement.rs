@@ -157,6 +157,17 @@ impl Statement {
         self.push(before).push_text(&array).push(after)
     }
 
+    /// Appends the condition that `request_id` is one of these.
+    pub(super) fn push_requests(
+        &mut self,
+        ids: &[impl Serialize],
+        dialect: SqlDialect,
+    ) -> &mut Self {
+        self.push("request_id IN (SELECT value FROM ")
+            .push_items(ids, dialect)
+            .push(")")
+    }
+
     /// Appends a list of text parameters in parentheses, such as `($1, $2)`. The list must not be empty.
     pub(super) fn push_list<'a>(&mut self, texts: impl IntoIterator<Item = &'a str>) -> &mut Self {
         for (index, text) in texts.into_iter().enumerate() {

@@ -32,6 +32,12 @@ pub enum UsageGroup {
     RequestedModel,
     /// Groups by the value of the tag with this name.
     Tag(String),
+    /// The id of an agent's session.
+    Session,
+    /// The id of a subagent.
+    Agent,
+    /// The cause of a cache miss.
+    CacheMiss,
 }
 
 impl UsageGroup {
@@ -159,7 +165,7 @@ pub(super) const SELECT_ROLLUPS_FROM: &str = "
     FROM usage_coverage";
 
 /// The columns of [`UsageTotals`].
-const SUMS: [&str; UsageTotals::COLUMNS] = [
+pub(super) const SUMS: [&str; UsageTotals::COLUMNS] = [
     "requests",
     "failed",
     "input_tokens",
@@ -224,7 +230,7 @@ impl SummaryQuery {
         let mut query = self.clone();
         // From `rollups_from` on, all kinds of sums agree. Without groups, the total can then use
         // the kind with the fewest rows.
-        if begin >= rollups_from {
+        if begin >= rollups_from && !self.is_of_sessions() {
             query.group_by.clear();
         }
         statement.push_sums(&query, [(0, &all)].into_iter(), rollups_from, dialect);
@@ -234,9 +240,16 @@ impl SummaryQuery {
 
 /// Returns the `SELECT`s that read one kind of sums, or the usage records if `sums` is `None`. All
 /// have the same columns.
-fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
+fn select_usage(
+    sums: Option<Resolution>,
+    query: &SummaryQuery,
+    dialect: SqlDialect,
+) -> Vec<String> {
+    if query.is_of_sessions() {
+        return vec![select_session_usage(sums, dialect)];
+    }
     let Some(sums) = sums else {
-        return vec![select_records(dialect)];
+        return vec![select_records("", dialect)];
     };
     let names = "began_ms, virtual_key, team, customer, user_name, model, provider, tags";
     let (length_ms, detail) = (sums.length_ms, sums.detail as u8);
@@ -268,15 +281,50 @@ fn select_usage(sums: Option<Resolution>, dialect: SqlDialect) -> Vec<String> {
     selects
 }
 
-/// Selects usage records with the columns of `usage_rollup`, as its trigger computes them.
-fn select_records(dialect: SqlDialect) -> String {
+/// The columns by which the usage of sessions is grouped, besides its time.
+pub(super) const SESSION_GROUPS: &str = "virtual_key, team, customer, user_name, model, provider, tags, credential, model_requested, session, agent";
+
+/// Selects the misses of caches that are known to exist.
+pub(super) const MISSES: &str =
+    "cache_miss WHERE cache_provider IN (SELECT provider FROM caching_provider)";
+
+/// Returns the `SELECT` that reads the sums of sessions, their cache misses, or their records if `sums` is `None`.
+fn select_session_usage(sums: Option<Resolution>, dialect: SqlDialect) -> String {
+    let (columns, source) = match sums {
+        Some(Resolution::MISSES) => {
+            let columns = SUMS.map(|it| match it {
+                "requests" => "CAST(1 AS BIGINT) AS requests".to_owned(),
+                "input_tokens" => "tokens AS input_tokens".to_owned(),
+                "cost_nano_usd" => "miss_nano_usd AS cost_nano_usd".to_owned(),
+                _ => format!("CAST(0 AS BIGINT) AS {it}"),
+            });
+            (columns.join(", ") + ", cause", MISSES.to_owned())
+        }
+        Some(_) => (SUMS.join(", "), "session_summary".to_owned()),
+        None => (
+            SUMS.join(", "),
+            format!("({}) AS record", select_session_records(dialect)),
+        ),
+    };
+    format!("SELECT began_ms, {SESSION_GROUPS}, {columns} FROM {source}")
+}
+
+/// Selects the usage records of sessions with their ids, their groups and their sums.
+pub(super) fn select_session_records(dialect: SqlDialect) -> String {
+    let columns = "request_id, session, coalesce(agent, '') AS agent,";
+    select_records(columns, dialect) + " WHERE session IS NOT NULL"
+}
+
+/// Selects usage records with `more_columns`, and with those of `usage_rollup` as its trigger computes them.
+fn select_records(more_columns: &str, dialect: SqlDialect) -> String {
     let least = dialect.least;
     let sum = |columns: &[&str]| {
         let cut = |column: &&str| format!("{least}(coalesce({column}, 0), {MAX_AMOUNT})");
         columns.iter().map(cut).collect::<Vec<_>>().join(" + ")
     };
     format!(
-        "SELECT started_at_ms AS began_ms, virtual_key, coalesce(team, '') AS team, coalesce(customer, '') AS customer,
+        "SELECT {more_columns} started_at_ms AS began_ms, virtual_key,
+            coalesce(team, '') AS team, coalesce(customer, '') AS customer,
             coalesce(user_name, '') AS user_name, coalesce(model_served, model_requested) AS model,
             coalesce(provider, '') AS provider, tags, coalesce(credential, '') AS credential, model_requested,
             CAST(request_id NOT LIKE '%.%' AS INTEGER) AS requests,
@@ -351,6 +399,9 @@ impl Statement {
             UsageGroup::Credential => "credential",
             UsageGroup::Person => dialect.person,
             UsageGroup::RequestedModel => "model_requested",
+            UsageGroup::Session => "session",
+            UsageGroup::Agent => "agent",
+            UsageGroup::CacheMiss => "cause",
             UsageGroup::Tag(tag) => {
                 let cast = dialect.json_cast;
                 let _ = write!(self.text, "coalesce(nullif(tags, ''){cast} ->> CAST(");
@@ -411,16 +462,17 @@ impl Statement {
             segments.into_iter().map(move |segment| (index, segment))
         }));
         let mut before = " FROM (";
-        for sums in Resolution::ALL.map(Some).into_iter().chain([None]) {
+        let of_sessions = [Some(Resolution::SESSIONS), Some(Resolution::MISSES), None];
+        for sums in Resolution::ALL.map(Some).into_iter().chain(of_sessions) {
             let own = segments.iter().filter(|(_, segment)| segment.sums == sums);
             let ranges = Vec::from_iter(own.map(|(index, it)| (*index, it.millis.clone())));
             if ranges.is_empty() {
                 continue;
             }
-            // Filters go into the subquery only for usage records, because the sums have no index
-            // that a filter can use.
-            let filters = sums.is_none().then_some(query);
-            for source in select_usage(sums, dialect) {
+            // Filters go into the subquery only for usage records and sessions, because the other sums have
+            // no index that a filter can use.
+            let filters = (sums.is_none() || query.is_of_sessions()).then_some(query);
+            for source in select_usage(sums, query, dialect) {
                 self.push(before)
                     .push_periods(&ranges, &source, filters, dialect);
                 before = " UNION ALL ";

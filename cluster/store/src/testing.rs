@@ -81,6 +81,9 @@ pub fn record(number: u64) -> UsageRecord {
         tags: (0..number % 3)
             .map(|tag| (format!("tag-{tag}"), format!("{} \"é\"", number % 2)))
             .collect(),
+        session: number.is_multiple_of(7).then(|| "task é".to_owned()),
+        agent: number.is_multiple_of(14).then(|| "reviewer".to_owned()),
+        cache_facts: number.is_multiple_of(21).then(|| "unreadable".to_owned()),
         details: number.is_multiple_of(5).then(|| Box::new(details("flex"))),
         objects: Vec::new(),
         charges: vec![charge("usd", 7, number), charge("requests", 9, 1)],

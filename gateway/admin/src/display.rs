@@ -2,7 +2,7 @@
 
 use cluster_store::{AttemptDetails, EndReason, Phase, RequestOutcome, UsageRecord};
 use gateway_proxy::limit_status::{Amount, LimitStanding};
-use policy::{CounterId, NanoUsd, Period, Timestamp};
+use policy::{CounterId, MissCause, NanoUsd, Period, Timestamp};
 
 /// Formats nano-dollars as dollars, rounded to cents or to two significant digits, whichever is more
 /// precise.
@@ -49,6 +49,52 @@ pub fn duration(millis: u64) -> String {
         ..1_000 => format!("{millis} ms"),
         _ => format!("{:.1} s", millis as f64 / 1_000.0),
     }
+}
+
+/// Returns the provider and the credential of a request, as `provider/credential`.
+pub fn account(record: &UsageRecord) -> String {
+    let names = [&record.provider, &record.credential].into_iter().flatten();
+    Vec::from_iter(names.map(String::as_str)).join("/")
+}
+
+/// Returns each of these causes of cache misses once, with what has happened and what to change.
+pub fn miss_remedies<'a>(
+    causes: impl IntoIterator<Item = &'a str>,
+) -> Vec<(&'static str, &'static str)> {
+    let remedy = |cause| match cause {
+        MissCause::Model => {
+            "The conversation moved to another model. Keep one model for a task, and check for failovers and routing rules that depend on the request."
+        }
+        MissCause::Account => {
+            "The conversation moved to another provider, credential or server. After a failover, check that provider's health and rate limits. Otherwise, check for `balancing: least_requests`, changed weights, and more than 30 requests a minute."
+        }
+        MissCause::Tools => {
+            "The tools changed. Connect MCP servers before a task begins, and keep the tools in one order."
+        }
+        MissCause::System => {
+            "The system prompt or the reasoning settings changed. Move times and other changing text into the last message."
+        }
+        MissCause::History => {
+            "Earlier messages changed. Only append to a conversation, or trim it in rare, large steps."
+        }
+        MissCause::Idle => {
+            "The cache expired during a pause. Ask for a longer lifetime, or begin a new session after a break."
+        }
+        MissCause::Provider => {
+            "Nothing had changed, so the provider lost the cache. If that is frequent, set `prompt_cache_key` or report it to the provider."
+        }
+        MissCause::Unknown => {
+            "Tyr could not compare the turns. The provider stores the conversation, the client's credential changed, turns are missing, or the request had no cache marker."
+        }
+    };
+    let mut remedies = Vec::new();
+    for cause in causes.into_iter().filter_map(MissCause::named) {
+        let entry = (cause.as_str(), remedy(cause));
+        if !remedies.contains(&entry) {
+            remedies.push(entry);
+        }
+    }
+    remedies
 }
 
 /// Shortens an RFC 3339 time to the form `2026-11-30 18:00:00`.

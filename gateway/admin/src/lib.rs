@@ -11,6 +11,7 @@
 //! are JSON, `{"error": {"type", "message"}}`, with `problems` if the body is
 //! invalid.
 
+pub mod agent_sessions;
 pub mod apply;
 mod audit;
 mod auth;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use cluster_store::sessions::SessionLog;
 use cluster_store::{
     Completeness, DailyUsage, Latencies, ReconciliationQuery, RefusalSummary, RequestFilter,
     RowSink, StoreError, StoredUsage, SummaryQuery, UsageCoverage, UsageRecord, UsageSummary,
@@ -55,6 +56,8 @@ pub trait UsageReader: Send + Sync {
     ) -> Result<HashMap<String, u64>, UsageUnavailable>;
     /// The record of one request.
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable>;
+    /// The sessions of agents.
+    fn sessions(&self) -> Result<SessionLog, UsageUnavailable>;
     /// Returns the newest records that pass the filter, at most `limit`.
     fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable>;
 

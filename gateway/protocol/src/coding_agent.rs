@@ -63,8 +63,10 @@ impl CodingAgent {
     }
 }
 
-/// The headers that name an agent's session. A subagent of opencode names its parent's in the first one.
-const SESSION_HEADERS: [&str; 4] = [
+/// The headers that name a session, in the order of their precedence. A subagent of opencode names its parent's
+/// session in `x-parent-session-id`.
+const SESSION_HEADERS: [&str; 5] = [
+    "x-tyr-session",
     "x-claude-code-session-id",
     "session-id",
     "x-parent-session-id",
@@ -79,7 +81,27 @@ pub fn session_id<T>(header: impl FnMut(&'static str) -> Option<T>) -> Option<T>
     SESSION_HEADERS.into_iter().find_map(header)
 }
 
-/// Returns the id of the agent or subagent within its session. Claude Code's main agent has none.
+/// Returns the id of a subagent within its session; `None` for the main agent.
 pub fn agent_id(headers: &HeaderMap) -> Option<&HeaderValue> {
-    AGENT_HEADERS.iter().find_map(|name| headers.get(*name))
+    let header = |name: &&str| headers.get(*name).filter(|value| !value.is_empty());
+    let agent = AGENT_HEADERS.iter().find_map(header)?;
+    // The main agents of Codex and opencode have the id of their own session, which `x-tyr-session` does not
+    // change.
+    (Some(agent) != SESSION_HEADERS[1..].iter().find_map(header)).then_some(agent)
+}
+
+/// Returns true if a request with these headers belongs to a session. Gemini CLI has sessions, but does not
+/// name them.
+pub fn has_session(headers: &HeaderMap) -> bool {
+    // Most requests have none, and one pass over their few headers is faster than a lookup of each name.
+    for (name, value) in headers {
+        let is_of_session = match name.as_str() {
+            "user-agent" => value.as_bytes().starts_with(b"GeminiCLI"),
+            name => SESSION_HEADERS.contains(&name) && !value.is_empty(),
+        };
+        if is_of_session {
+            return true;
+        }
+    }
+    false
 }

@@ -22,6 +22,8 @@ pub struct DialectFacts {
     pub models_path: &'static str,
     /// True if providers cache only what a request marks, and report what they have written.
     pub(crate) caches_only_marked: bool,
+    /// The lifetimes, in minutes, of the tokens that are reported as `cache_write` and as `cache_write_1h`.
+    pub(crate) cache_write_minutes: [u16; 2],
     /// The header of the credential, and the text that precedes the credential there.
     pub(crate) credential: (HeaderName, &'static str),
     /// Returns the path prefix of a provider's endpoints, and a second one if it is unclear whether it has

@@ -98,6 +98,14 @@ def timeline(trial):
         yield "the log has no time of a provider"
 
 
+def session(trial):
+    # The playground sends no headers of a client.
+    if trial.row.request_type != "playground":
+        for record in trial.records:
+            if record.get("session") != trial.row.name:
+                yield f"{record['request_id']} has the session {record.get('session')}"
+
+
 def feature_applied(trial):
     # A row that serves nothing fails the first check.
     if (
@@ -117,6 +125,7 @@ CHECKS = [
     own_response,
     request_id,
     timeline,
+    session,
     feature_applied,
 ]
 

@@ -45,6 +45,7 @@ class Call:
             "authorization": f"Bearer {self.key_value}",
             "x-request-id": self.request_id,
             "x-tenant": self.person,
+            "x-tyr-session": self.row_name,
             **user,
         }
 

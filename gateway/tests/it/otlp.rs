@@ -163,6 +163,7 @@ fn check(otlp: &str, received: &Received) {
         "messages": [{"role": "user", "content": "ping"}]});
     let request = Ask::post(CHAT, &body).bearer(KEY);
     let request = request.header("traceparent", SENT);
+    let request = request.header("session-id", "s").header("thread-id", "a");
     let answer = node.ask(&request.header("x-tyr-tags", "project=search"));
     assert_eq!(answer.status(), 200, "{}", answer.text());
     let spans = eventually("the spans arrive", || {
@@ -192,6 +193,8 @@ fn check(otlp: &str, received: &Received) {
     assert!(!text(failed, "error.type").is_empty(), "{failed:?}");
     for (name, value) in [
         ("error.type", ""),
+        ("gen_ai.conversation.id", "s"),
+        ("gen_ai.agent.id", "a"),
         ("gen_ai.usage.input_tokens", "10"),
         ("gen_ai.usage.output_tokens", "5"),
         ("gen_ai.usage.cost", "0.000015"),

@@ -8,6 +8,8 @@ macro_rules! store_suite {
             $store;
             adjust => a_reset_counts_from_zero_and_leaves_what_is_in_flight,
             adjust => an_override_replaces_the_amount_and_goes,
+            agents::sessions => an_erasure_takes_the_ids_of_sessions_and_keeps_their_totals,
+            agents::sessions => each_miss_has_its_cause_and_cost,
             apply::rollback => a_removal_is_undone_with_value_and_spend_after_a_key_rotation,
             at_once => limits_made_by_the_api_hold_at_every_scope,
             budget_periods => prepaid_credit_stays_spent_until_it_is_raised,

@@ -113,7 +113,7 @@ virtual_keys:
             "/v1/chat/completions",
             body,
             KEY + team,
-            {"x-tyr-user": user, "x-tyr-tags": f"owner={user}"},
+            {"x-tyr-user": user, "x-tyr-tags": f"owner={user}", "x-tyr-session": user},
         )
 
     def status(self):
@@ -230,13 +230,13 @@ def test_a_warehouse_gets_each_record_once(setup, engine, monkeypatch):
 
     records = setup.call(setup.admin, "/api/usage?from=3d")["data"]
     expected = sorted(
-        [it["request_id"], it["user"], it["tags"]["owner"], it["cost_nano_usd"]]
+        [it["request_id"], it["user"], it["tags"]["owner"], it["session"], it["cost_nano_usd"]]
         for it in records
     )
     assert [row[1] for row in expected].count("zoe") == 1
     for _ in range(2):
         assert warehouse.load() == []
-        select = "SELECT request_id, \"user\", tags['owner'], cost_nano_usd FROM usage ORDER BY 1"
+        select = "SELECT request_id, \"user\", tags['owner'], session, cost_nano_usd FROM usage ORDER BY 1"
         assert warehouse.query(select) == expected
     assert warehouse.query("SELECT sum(records) FROM manifests") == [[5]]
     warehouse.forget("bob")

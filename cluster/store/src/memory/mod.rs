@@ -94,6 +94,9 @@ fn group_of(record: &UsageRecord, group: &UsageGroup) -> Option<String> {
         UsageGroup::Person => policy::person_of_key(&record.key).map(str::to_owned),
         UsageGroup::RequestedModel => Some(record.model_requested.clone()),
         UsageGroup::Tag(tag) => record.tags.get(tag).cloned(),
+        UsageGroup::Session => record.session.clone(),
+        UsageGroup::Agent => record.agent.clone(),
+        UsageGroup::CacheMiss => None,
     }
 }
 

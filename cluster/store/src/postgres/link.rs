@@ -137,6 +137,10 @@ impl PostgresPool {
         self.outage.lock().clone()
     }
 
+    pub(super) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
     /// Reserves one connection of the pool for notifications. Returns `None` if there is only one.
     pub(super) async fn listener(&self) -> Option<Arc<Connector>> {
         if self.pool.status().max_size < 2 {

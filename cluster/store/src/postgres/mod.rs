@@ -27,6 +27,7 @@ mod reconciliation;
 mod retention;
 mod schema;
 mod seal;
+mod session_index;
 mod shared_database;
 mod site_holdings;
 mod site_leases;

@@ -74,7 +74,7 @@ impl SqlStore for PostgresStore {
     }
 
     fn execute_if(&self, guard: &Statement, statements: &[Statement]) -> Result<bool, StoreError> {
-        self.call("store the progress of the export", async |client| {
+        self.call("store the progress of a job", async |client| {
             let transaction = client.transaction().await?;
             let run =
                 async |it: &Statement| transaction.execute_typed(&it.text, &parameters(it)).await;

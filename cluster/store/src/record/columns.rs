@@ -87,6 +87,9 @@ pub(crate) static COLUMNS: &[Column] = &[
     column!(upstream_request_id text: upstream_request_id),
     column!(charges text: charges),
     column!(tags text: tags),
+    column!(session text: session),
+    column!(agent text: agent),
+    column!(cache_facts text: cache_facts),
     // This follows the columns of tokens, because its JSON may replace their counts.
     Column {
         name: "details",

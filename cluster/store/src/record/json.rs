@@ -52,6 +52,15 @@ pub fn append(record: &UsageRecord, to: &mut Vec<u8>) {
         to.extend_from_slice(b",\"tags\":");
         serde_json::to_writer(&mut *to, &record.tags).expect("a Vec takes every byte");
     }
+    if let Some(session) = &record.session {
+        text(to, b",\"session\":", session);
+    }
+    if let Some(agent) = &record.agent {
+        text(to, b",\"agent\":", agent);
+    }
+    if let Some(facts) = &record.cache_facts {
+        text(to, b",\"cache_facts\":", facts);
+    }
     if let Some(details) = &record.details {
         to.extend_from_slice(b",\"details\":");
         serde_json::to_writer(&mut *to, details).expect("a Vec takes every byte");
@@ -163,6 +172,8 @@ mod tests {
             record.model_served = Some(texts[1].clone());
             record.customer = Some(texts[2].clone()).filter(|_| absent);
             record.first_byte_ms = Some(large).filter(|_| !absent);
+            [record.session, record.agent, record.cache_facts] =
+                [2, 3, 5].map(|it| Some(texts[2].clone()).filter(|_| large % it == 0));
             record.cost = NanoUsd(large);
             record.usage.audio_input = large % 3;
             (record.usage.video_input, record.usage.video_output) = (large % 5, large % 7);

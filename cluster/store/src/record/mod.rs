@@ -93,6 +93,17 @@ pub struct UsageRecord {
     /// Labels of the request, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
+    /// The id of the agent's session to which the request belongs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
+    /// The id of the subagent that has sent the request; absent for the main agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
+    /// The stored form of [`policy::CacheFacts`]. It has digests of the prompt, so neither the admin API nor the
+    /// export shows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub cache_facts: Option<String>,
     /// The fields that only some requests have, such as failed attempts or a service tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<UsageDetails>>,
@@ -179,6 +190,15 @@ impl UsageRecord {
         [input, output].map(|tokens| Some(tokens).filter(|tokens| *tokens > 0))
     }
 
+    /// Returns the record as the admin API and the export show it.
+    #[must_use]
+    pub fn public(self) -> Self {
+        Self {
+            cache_facts: None,
+            ..self
+        }
+    }
+
     /// Truncates free text, so that a full queue has a bounded size.
     pub fn bounded(mut self) -> Self {
         for field in [
@@ -198,6 +218,9 @@ impl UsageRecord {
             &mut self.provider,
             &mut self.credential,
             &mut self.upstream_request_id,
+            &mut self.session,
+            &mut self.agent,
+            &mut self.cache_facts,
         ];
         optional.into_iter().flatten().for_each(cut);
         if let Some(details) = &mut self.details {

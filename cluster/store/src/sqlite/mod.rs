@@ -69,7 +69,7 @@ use crate::{damage, signed, unsigned};
 ///
 /// While a new process takes over from an old one, the old process continues with its own statements. If a
 /// migration makes them fail, its records stay in its usage files until the new process stores them.
-const MIGRATIONS: [&str; 20] = [
+const MIGRATIONS: [&str; 21] = [
     include_str!("../migrations/0001_usage_and_cells.sql"),
     include_str!("../migrations/0002_boots.sql"),
     include_str!("../migrations/0003_entities.sql"),
@@ -90,6 +90,7 @@ const MIGRATIONS: [&str; 20] = [
     include_str!("../migrations/0018_exact_figures.sql"),
     include_str!("../migrations/0019_usage_export.sql"),
     restore::CREATE_GAPS,
+    include_str!("../migrations/0021_sessions.sql"),
 ];
 
 /// Longest wait for another process that has locked the file: a successor, a backup, a shell.

@@ -56,7 +56,7 @@ impl SqlStore for SqliteStore {
     }
 
     fn execute_if(&self, guard: &Statement, statements: &[Statement]) -> Result<bool, StoreError> {
-        let failed = failed("store the progress of the export");
+        let failed = failed("store the progress of a job");
         let mut writer = self.writer.lock();
         let transaction = begin(&mut writer).map_err(failed)?;
         let run = |it: &Statement| {

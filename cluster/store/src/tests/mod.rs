@@ -73,7 +73,7 @@ fn sqlite_brings_the_first_schema_up_to_date() {
     drop(file);
 
     let store = SqliteStore::open(&path).unwrap();
-    assert_eq!(store.setting("user_version"), "20");
+    assert_eq!(store.setting("user_version"), "21");
     assert_eq!(store.usage("old").unwrap().unwrap().usage.output, 2);
     let mut first_hour = suite::summary::all(&[crate::UsageGroup::Team]);
     (first_hour.now, first_hour.periods) = (Timestamp(0), vec![Timestamp(0)..Timestamp(3_600_000)]);

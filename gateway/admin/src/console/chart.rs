@@ -13,10 +13,10 @@ use super::time_range::day_or_time;
 use crate::usage_report::{Report, ReportQuery, ReportRow};
 
 /// The height of the plot in pixels.
-const HEIGHT: f64 = 160.0;
+pub(super) const HEIGHT: f64 = 160.0;
 /// The style sheet has a color for each of this many series.
 pub(super) const SERIES_MAX: usize = 6;
-const LABELS_MAX: usize = 6;
+pub(super) const LABELS_MAX: usize = 6;
 
 pub(super) struct Series {
     pub(super) name: String,
@@ -126,15 +126,16 @@ impl Series {
 
 /// Renders a chart of the cost of a report's largest groups, with one more series for the remaining groups.
 pub(super) fn cost(title: &str, report: &Report, axis: &TimeAxis<'_>) -> Markup {
-    fn group(row: &ReportRow) -> Option<&str> {
-        row.group.values().next()?.as_deref()
+    fn value<'a>(row: &'a ReportRow, name: &str) -> Option<&'a str> {
+        row.group.get(name)?.as_deref()
     }
+    let grouped_by = report.group_by.first().map_or("", String::as_str);
     if report.total.cost_nano_usd == 0 {
         return html! {};
     }
     let mut totals = BTreeMap::<Option<&str>, u64>::new();
     for row in &report.data {
-        *totals.entry(group(row)).or_default() += row.totals.cost_nano_usd;
+        *totals.entry(value(row, grouped_by)).or_default() += row.totals.cost_nano_usd;
     }
     let mut names = Vec::from_iter(totals.keys().copied());
     names.sort_by_key(|name| Reverse(totals[name]));
@@ -147,17 +148,22 @@ pub(super) fn cost(title: &str, report: &Report, axis: &TimeAxis<'_>) -> Markup 
             rows.map(|row| (&row.from, row.totals.cost_nano_usd)),
         )
     };
-    let grouped_by = report.group_by.first().map_or("", String::as_str);
     let mut series = Vec::from_iter(names.iter().map(|name| {
-        let series = sum(name.unwrap_or("none"), &|row| group(row) == *name);
+        let series = sum(name.unwrap_or("none"), &|row| {
+            value(row, grouped_by) == *name
+        });
         match (name, grouped_by.strip_prefix("tag:")) {
             (None, _) => series,
+            // The list of requests has no filters for these groups.
+            _ if matches!(grouped_by, "session" | "agent" | "cache_miss") => series,
             (Some(value), Some(tag)) => series.with_filter("tag", &format!("{tag}={value}")),
             (Some(value), None) => series.with_filter(grouped_by, value),
         }
     }));
     if totals.len() > names.len() {
-        series.push(sum("others", &|row| !names.contains(&group(row))));
+        series.push(sum("others", &|row| {
+            !names.contains(&value(row, grouped_by))
+        }));
     }
     Chart {
         title,
@@ -174,19 +180,14 @@ impl Chart<'_> {
         let periods = &self.axis.periods;
         let points = (0..self.series.len())
             .flat_map(|series| (0..periods.len()).map(move |it| self.top(series, it)));
-        let highest = points.max().unwrap_or(0).max(1);
-        let step = round_step(highest);
-        let steps = highest.div_ceil(step);
-        let y = |value: u64| (HEIGHT * (1.0 - value as f64 / (steps * step) as f64)).round();
+        let scale = Scale::new(points.max().unwrap_or(0));
+        let y = |value: u64| scale.y(value);
         let percent = |period: f64| format!("{:.2}%", 100.0 * period / periods.len() as f64);
         html! {
             figure.card {
                 figcaption { (self.title) @if self.axis.zone != self.axis.api.zone().name() { " (" (self.axis.zone) " " (self.axis.unit) ")" } }
                 div.plot { svg role="group" aria-label=(self.title) width="100%" height=(HEIGHT) {
-                    @for tick in (0..=steps).map(|it| it * step) {
-                        line.grid x2="100%" y1=(y(tick)) y2=(y(tick)) {}
-                        text x="-8" y=(y(tick) + 4.0) text-anchor="end" { ((self.format)(tick)) }
-                    }
+                    (scale.grid(self.format))
                     @for (period, times) in periods.iter().enumerate() {
                         @let at = period as f64;
                         @let tooltip = self.tooltip(period);
@@ -265,6 +266,36 @@ impl Series {
         match self.name.as_str() {
             "failed" => "failures".to_owned(),
             _ => format!("series-{index}"),
+        }
+    }
+}
+
+/// The vertical axis of a chart.
+pub(super) struct Scale {
+    step: u64,
+    steps: u64,
+}
+
+impl Scale {
+    pub(super) fn new(highest: u64) -> Self {
+        let step = round_step(highest.max(1));
+        Self {
+            step,
+            steps: highest.max(1).div_ceil(step),
+        }
+    }
+
+    /// Returns the distance of a value from the top of the plot, in pixels.
+    pub(super) fn y(&self, value: u64) -> f64 {
+        (HEIGHT * (1.0 - value as f64 / (self.steps * self.step) as f64)).round()
+    }
+
+    pub(super) fn grid(&self, format: fn(u64) -> String) -> Markup {
+        html! {
+            @for tick in (0..=self.steps).map(|it| it * self.step) {
+                line.grid x2="100%" y1=(self.y(tick)) y2=(self.y(tick)) {}
+                text x="-8" y=(self.y(tick) + 4.0) text-anchor="end" { (format(tick)) }
+            }
         }
     }
 }

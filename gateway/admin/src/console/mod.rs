@@ -24,6 +24,7 @@ mod people;
 mod playground;
 mod requests;
 mod runbook;
+mod sessions;
 mod shares;
 mod sign_in;
 mod sites;
@@ -62,6 +63,8 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
         .route("/sites", get(sites::list))
         .route("/sites/one", get(sites::show))
         .route("/usage", get(usage::show))
+        .route("/sessions", get(sessions::list))
+        .route("/sessions/one", get(sessions::show))
         .route("/requests", get(requests::list))
         .route("/requests/{id}", get(requests::show))
         .route("/config/{kind}", get(entities::list).post(entities::change))

@@ -20,6 +20,7 @@ const MENU: [(&str, &[&str]); 6] = [
             "/",
             "/me",
             "/requests",
+            "/sessions",
             "/usage",
             "/limits",
             "/cluster",
@@ -91,7 +92,7 @@ fn menu_entry(path: &str, me: &Identity) -> Option<String> {
         "alerts" | "end-users" | "token-issuers" => (title(name), me.may("providers:read")),
         "provider-pauses" => (title(name), me.may("routing-rules:read")),
         "people" => (title(name), me.may("virtual-keys:read")),
-        "requests" => (title(name), me.may("usage:read")),
+        "requests" | "sessions" => (title(name), me.may("usage:read")),
         "playground" => (title(name), me.may("virtual-keys:update")),
         "explain" => (title(name), me.may("explain:run")),
         "history" => (

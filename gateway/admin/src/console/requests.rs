@@ -45,7 +45,7 @@ const OUTCOMES: [(&str, &str); 6] = [
 
 const ORDERS: [(&str, &str); 2] = [("", "Newest first"), ("slowest", "Slowest first")];
 
-fn page_url(record: &UsageRecord) -> String {
+pub(super) fn page_url(record: &UsageRecord) -> String {
     format!("/requests/{}", percent_encoded(&record.request_id))
 }
 
@@ -295,6 +295,11 @@ fn summary(api: &Api, record: &UsageRecord) -> Markup {
         ("Team", linked("teams", &record.team)),
         ("Customer", linked("customers", &record.customer)),
         ("User", text(&record.user)),
+        (
+            "Session",
+            html! { @if let Some(id) = &record.session { (super::sessions::linked(api, id, &record.key)) } },
+        ),
+        ("Subagent", text(&record.agent)),
         (
             "Endpoint",
             html! { (record.endpoint) @if record.stream { ", streamed" } },

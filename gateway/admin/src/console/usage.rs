@@ -15,7 +15,7 @@ use super::widgets::{empty, filter, link, or_problems, select, table};
 use crate::client::url;
 use crate::display::{self, count, money};
 use crate::status::Status;
-use crate::usage_report::{MOST_ROWS, Report, ReportRow};
+use crate::usage_report::{MOST_ROWS, Report, ReportCoverage, ReportRow};
 
 /// The table shows at most this many rows. The CSV file has all.
 const ROWS_MAX: usize = 1_000;
@@ -95,7 +95,7 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
     let axis = &TimeAxis::new(api, &report, bars, &filters);
     let charted = chart_group(&report, axis.periods.len());
     let series = api
-        .get::<Report>(&(path(&[charted.to_owned()], bars) + "&utc_fallback=true"))
+        .get::<Report>(&(path(&charted_groups(&report, charted), bars) + "&utc_fallback=true"))
         .await;
     let charts = series.map(|series| {
         let axis = &TimeAxis::new(api, &series, bars, &filters);
@@ -103,7 +103,7 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         let has_all_rows = !series.has_more && series.coverage.gaps == report.coverage.gaps;
         html! {
             @if has_all_rows { (chart::cost(&format!("Cost by {charted}"), &series, axis)) }
-            (traffic::cause_chart(&series, axis))
+            @if !report.is_of_misses() { (traffic::cause_chart(&series, axis)) }
         }
     });
     Ok(html! {
@@ -111,7 +111,7 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         @if report.has_more || report.data.len() > ROWS_MAX { p.problems { "Only the first rows are shown. The sum and the CSV file include all." } }
         p {
             span #range { (time_range::describe(api, &report.from, &report.to)) } ": "
-            strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, "request")) ". "
+            strong { (money(report.total.cost_nano_usd)) } " for " (display::counted(report.total.requests, if report.is_of_misses() { "missed turn" } else { "request" })) ". "
             @for remark in report.total.remarks() { (remark) " " }
             (traffic::causes(&report, axis))
             a href={ "/api" (path(groups, every)) "&format=csv" } { "Download as CSV" }
@@ -119,8 +119,21 @@ async fn report(api: &Api, range: &TimeRange, groups: &[String]) -> Result<Marku
         @if report.data.is_empty() { @if report.complete { (empty("There was no usage. Choose a longer time range, or remove a filter.")) } }
         div.charts { (charts.unwrap_or_default()) }
         (rows(api, &report, !every.is_empty()))
+        (super::sessions::remedies(report.miss_causes()))
         (traffic::refused_groups(&report, axis))
     })
+}
+
+/// Returns the groups of the chart's report. It keeps those that limit the report to sessions or their misses.
+fn charted_groups(report: &Report, charted: &str) -> Vec<String> {
+    let limiting = ["cache_miss", "agent", "session"].into_iter();
+    let limiting = limiting
+        .filter(|it| report.group_by.iter().any(|group| group == it))
+        .take(1);
+    let groups = [charted]
+        .into_iter()
+        .chain(limiting.filter(|it| *it != charted));
+    groups.map(str::to_owned).collect()
 }
 
 /// Returns the group for the cost chart: the report's first group, or `model` if that group has too many
@@ -196,7 +209,11 @@ pub(super) async fn last_month(
 
 /// Renders a notice if the report lacks some usage.
 pub(super) fn gaps(report: &Report) -> Markup {
-    html! { @if let Some(gaps) = report.coverage.explanation() { p.notice { strong { "These figures are incomplete" } ": " (gaps) "." } } @if let Some(jobs) = report.coverage.pending_jobs() { p.quiet { (jobs) } } }
+    coverage(&report.coverage)
+}
+
+pub(super) fn coverage(coverage: &ReportCoverage) -> Markup {
+    html! { @if let Some(gaps) = coverage.explanation() { p.notice { strong { "These figures are incomplete" } ": " (gaps) "." } } @if let Some(jobs) = coverage.pending_jobs() { p.quiet { (jobs) } } }
 }
 
 fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
@@ -213,7 +230,7 @@ fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
             div.filters {
                 fieldset {
                     legend { "Group by" }
-                    @for group in GROUPS.into_iter().chain(["credential"]) {
+                    @for group in GROUPS.into_iter().chain(["credential", "session", "cache_miss"]) {
                         label.check { input type="checkbox" name="group_by" value=(group) checked[groups.iter().any(|it| it == group)]; (title(group)) }
                     }
                 }
@@ -233,16 +250,21 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
             .into_iter()
             .chain(groups.iter().map(String::as_str)),
     );
-    columns.extend([
-        "#Requests",
-        "#Failed",
-        "#Input tokens",
-        "#Cached",
-        "#Cached share",
-        "#Output tokens",
-        "#Cost",
-    ]);
-    let has_latency = report.compares_models();
+    let is_of_misses = report.is_of_misses();
+    columns.extend(if is_of_misses {
+        &["#Misses", "#Missed tokens", "#Cost of the misses"][..]
+    } else {
+        &[
+            "#Requests",
+            "#Failed",
+            "#Input tokens",
+            "#Cached",
+            "#Cached share",
+            "#Output tokens",
+            "#Cost",
+        ]
+    });
+    let has_latency = report.compares_models() && !is_of_misses;
     columns.extend(
         ["#Mean first byte", "#Mean duration"]
             .into_iter()
@@ -266,10 +288,19 @@ fn rows(api: &Api, report: &Report, has_periods: bool) -> Markup {
                     ("team" | "customer" | "provider" | "person", Some(Some(value))) => {
                         link(api, &format!("{name}s"), value)
                     }
+                    ("session", Some(Some(value))) => super::sessions::linked(api, value, ""),
                     (_, Some(Some(value))) => html! { (value) },
                     _ => html! { span.quiet { "none" } },
                 }
             }));
+            if is_of_misses {
+                cells.extend(row![
+                    count(totals.requests),
+                    count(totals.input_tokens),
+                    money(totals.cost_nano_usd)
+                ]);
+                return cells;
+            }
             cells.extend(row![
                 count(totals.requests),
                 count(totals.failed),

@@ -25,8 +25,13 @@ pub(crate) async fn read(
     zone: TimeZone,
 ) -> Result<Report, ApiError> {
     let completeness = usage::read(shared, |reader| reader.completeness()).await?;
+    let is_current = !query.is_of_sessions()
+        || usage::read(shared, |reader| Ok(reader.sessions()?.catch_up()?)).await?;
     let summary = summarise(shared, query.clone()).await?;
     let mut coverage = stored_coverage(shared, query.clone(), summary.is_incomplete, zone).await?;
+    if !is_current {
+        coverage.add_gap("backfill", "records of sessions are still being added");
+    }
     if let Some((first, last)) = query.periods.first().zip(query.periods.last()) {
         // A reader with a scope may not be allowed to see the names of nodes, sites and other teams' jobs.
         let shows_names = query.any_of.is_none();

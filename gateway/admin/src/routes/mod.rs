@@ -22,9 +22,10 @@ use crate::body_schema::{SchemaFn, schema_of};
 use crate::entities::{self, EntityKind};
 use crate::response::ApiErrorResponse;
 use crate::{
-    AdminContext, apply, audit, choices, cluster, configuration, content, explain, form_choices,
-    health, identity, limits, lockouts, mcp_health, opening_balance, people, plan, playground,
-    prices, provider_health, reconciliation, reports, requests, shares, status, usage, watchlist,
+    AdminContext, agent_sessions, apply, audit, choices, cluster, configuration, content, explain,
+    form_choices, health, identity, limits, lockouts, mcp_health, opening_balance, people, plan,
+    playground, prices, provider_health, reconciliation, reports, requests, shares, status, usage,
+    watchlist,
 };
 
 /// One operation of the API.
@@ -81,6 +82,7 @@ pub(crate) fn table() -> Vec<ApiRoute> {
     table.extend(limit_routes());
     table.extend(node_routes());
     table.extend(record_routes());
+    table.extend(session_routes());
     table.extend(content_routes());
     table.extend(cluster_routes());
     table.extend(site_routes());
@@ -464,6 +466,7 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
                 &ONLY_REQUESTED_MODEL,
                 &ONLY_TAG,
                 &ONLY_SITE,
+                &ONLY_SESSION,
             ])
             .with_response(200, schema_of::<crate::usage_report::Report>)
             .with_errors(&[400, 503]),
@@ -479,6 +482,34 @@ fn record_routes() -> impl IntoIterator<Item = ApiRoute> {
             .with_parameters(&[&ACTOR, &ACTION, &KIND, &SEARCH, &SINCE, &TO, &TIMEZONE])
             .with_response(200, schema_of::<audit::AuditPage>)
             .with_errors(&[400, 503]),
+    ]
+}
+
+fn session_routes() -> impl IntoIterator<Item = ApiRoute> {
+    [
+        ApiRoute::new(Method::GET, "/sessions", agent_sessions::list)
+            .scoped(AdminResource::Usage, Read)
+            .with_summary("The sessions of agents with the highest cost, and their cache misses.")
+            .with_parameters(&[
+                &LIMIT,
+                &FROM,
+                &TO,
+                &TIMEZONE,
+                &ONLY_KEY,
+                &ONLY_TEAM,
+                &ONLY_CUSTOMER,
+            ])
+            .with_parameters(&[&ONLY_PERSON, &ONLY_USER, &ONLY_MODEL, &ONLY_SITE])
+            .with_response(200, schema_of::<agent_sessions::SessionList>)
+            .with_errors(&[400, 503]),
+        ApiRoute::new(Method::GET, "/sessions/{id}", agent_sessions::show)
+            .scoped(AdminResource::Usage, Read)
+            .with_summary(
+                "One session, and a page of its requests with their cache misses, oldest first.",
+            )
+            .with_parameters(&[&LIMIT, &AFTER, &KEY_OF_SESSION])
+            .with_response(200, schema_of::<agent_sessions::SessionDetails>)
+            .with_errors(&[400, 404, 409, 503]),
     ]
 }
 

@@ -27,7 +27,7 @@ pub(super) const SOURCE: Parameter = text("source", "Only the entities of this s
 pub(super) const DAY: Parameter = text("day", "The UTC day, such as `2026-11-30`; default: today.");
 pub(super) const GROUP_BY: Parameter = text(
     "group_by",
-    "Comma-separated groups: key, person, team, customer, user, model, requested-model, provider, credential, tag:NAME.",
+    "Comma-separated groups: key, person, team, customer, user, model, requested-model, provider, credential, session, agent, cache-miss, tag:NAME.",
 );
 pub(super) const EVERY: Parameter = text(
     "every",
@@ -57,6 +57,9 @@ pub(super) const FORMAT: Parameter = text("format", "`json` (default) or `csv`."
 pub(super) const ONLY_KEY: Parameter = text("key", "Only requests of this virtual key.");
 pub(super) const ONLY_TEAM: Parameter = text("team", "Only requests of this team.");
 pub(super) const ONLY_CUSTOMER: Parameter = text("customer", "Only requests of this customer.");
+pub(super) const ONLY_SESSION: Parameter = text("session", "Only requests of this session.");
+pub(super) const KEY_OF_SESSION: Parameter =
+    text("key", "The virtual key, if several have used this id.");
 pub(super) const ONLY_USER: Parameter = text("user", "Only requests of this user.");
 pub(super) const ONLY_MODEL: Parameter = text("model", "Only requests to this model.");
 pub(super) const ONLY_PROVIDER: Parameter = text("provider", "Only requests to this provider.");

@@ -21,6 +21,8 @@ const NEED_A_DATA_PLANE: &[&str] = &[
     "/cluster/sites/{name}",
     "/limits/opening-balance",
     "/content/erase",
+    "/sessions",
+    "/sessions/{id}",
     "/usage/export",
     "/usage/export/verify",
     "/requests/{request_id}/content",

@@ -81,6 +81,12 @@ impl UsageReader for Records {
         Ok([].into())
     }
 
+    fn sessions(&self) -> Result<cluster_store::sessions::SessionLog, UsageUnavailable> {
+        Err(UsageUnavailable {
+            reason: "the store is no database".to_owned(),
+        })
+    }
+
     fn record(&self, request_id: &str) -> Result<Option<Value>, UsageUnavailable> {
         match request_id {
             "away" => Err(UsageUnavailable {

@@ -63,7 +63,7 @@ impl ReportCoverage {
             .map(text)
         {
             let counted = if needs_records {
-                "no usage by credential or requested model counts"
+                "no usage by credential, requested model or session counts"
             } else {
                 "only whole UTC days count"
             };

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{ReportCoverage, ReportGap};
-use self::query::group_name;
+use self::query::{CACHE_MISS, group_name};
 pub(crate) use self::query::{MOST_ROWS, ReportError, ReportQuery, tag_filters, time};
 pub use self::refusals::{RefusalReportRow, ReportRefusals};
 
@@ -32,7 +32,9 @@ pub struct Report {
     pub to: String,
     /// The time zone of the periods. All times have its offset.
     pub timezone: String,
-    /// The names of the groups, such as `team`.
+    /// The names of the groups, such as `team`. With `session` or `agent`, only the requests of sessions count. With
+    /// `cache_miss`, `requests` are misses, `input_tokens` are missed tokens, and the cost is what these cost more than
+    /// cached ones.
     pub group_by: Vec<String>,
     /// False if the report may lack usage; `coverage.gaps` says why.
     pub complete: bool,
@@ -115,6 +117,17 @@ pub struct ReportTotals {
 }
 
 impl Report {
+    /// Returns true if the report counts cache misses as its requests, missed tokens as its input, and what these
+    /// cost more than cached ones as its cost.
+    pub fn is_of_misses(&self) -> bool {
+        self.group_by.iter().any(|it| it == CACHE_MISS)
+    }
+
+    /// Returns the causes of the report's cache misses, in the order of its rows.
+    pub fn miss_causes(&self) -> impl Iterator<Item = &str> {
+        self.data.iter().map(|row| row.value_of(CACHE_MISS))
+    }
+
     /// Returns true if the report is grouped by model or provider, so that latencies are worth showing.
     pub fn compares_models(&self) -> bool {
         self.group_by
@@ -189,11 +202,19 @@ impl Report {
         coverage: ReportCoverage,
     ) -> Self {
         let group_by: Vec<String> = query.group_by.iter().map(group_name).collect();
+        let totals = |totals: UsageTotals| match ReportTotals::from(totals) {
+            totals if query.is_of_misses() => ReportTotals {
+                mean_duration_ms: None,
+                cached_input_ratio: None,
+                ..totals
+            },
+            totals => totals,
+        };
         let data = summary.rows.into_iter().map(|row| ReportRow {
             from: zone.to_rfc3339(row.period.start),
             to: zone.to_rfc3339(row.period.end),
             group: group_by.iter().cloned().zip(row.group).collect(),
-            totals: row.totals.into(),
+            totals: totals(row.totals),
         });
         let (first, last) = (query.periods.first(), query.periods.last());
         Report {
@@ -203,7 +224,7 @@ impl Report {
             complete: coverage.gaps.is_empty(),
             coverage,
             has_more: summary.has_more,
-            total: summary.total.into(),
+            total: totals(summary.total),
             data: data.collect(),
             refusals: None,
             group_by,

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use cluster_store::sessions::bounded_id;
 use cluster_store::{SummaryOrder, SummaryQuery, UsageGroup};
 use gateway_config::file::DurationText;
 use policy::{CalendarUnit, Period, TimeZone, Timestamp, UnknownTimeZone};
@@ -14,6 +15,9 @@ const STEP_MS: u64 = 5 * 60_000;
 
 /// The length of the default range, which ends today.
 const DEFAULT_DAYS: i64 = 30;
+
+/// The name of the group that has the cause of a cache miss.
+pub(super) const CACHE_MISS: &str = "cache_miss";
 
 /// Maximum number of periods.
 const MOST_PERIODS: usize = 1_000;
@@ -54,13 +58,14 @@ pub(crate) struct ReportQuery {
     /// A filter by tag, as `name=value`.
     pub tag: Option<String>,
     pub site: Option<String>,
+    pub session: Option<String>,
 }
 
 /// Why the query string of a usage report is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReportError {
     #[error(
-        "group_by has '{0}'; use key, person, team, customer, user, model, requested-model, provider, credential or tag:NAME, separated by commas"
+        "group_by has '{0}'; use key, person, team, customer, user, model, requested-model, provider, credential, session, agent, cache-miss or tag:NAME, separated by commas"
     )]
     Group(String),
     #[error(
@@ -126,7 +131,9 @@ impl ReportQuery {
     fn filters(&self) -> Result<Vec<(UsageGroup, String)>, ReportError> {
         let tags = tag_filters(self.tag.as_deref(), self.site.as_deref())?.into_iter();
         let tags = tags.map(|(name, value)| (UsageGroup::Tag(name), value));
+        let session = self.session.as_ref().map(|id| bounded_id(id.as_bytes()));
         let fields = [
+            (UsageGroup::Session, &session),
             (UsageGroup::Key, &self.key),
             (UsageGroup::Team, &self.team),
             (UsageGroup::Customer, &self.customer),
@@ -216,6 +223,9 @@ fn group(name: &str) -> Result<UsageGroup, ReportError> {
         "provider" => UsageGroup::Provider,
         "credential" => UsageGroup::Credential,
         "person" => UsageGroup::Person,
+        "session" => UsageGroup::Session,
+        "agent" => UsageGroup::Agent,
+        "cache-miss" | "cache_miss" => UsageGroup::CacheMiss,
         "requested-model" | "requested_model" => UsageGroup::RequestedModel,
         _ => match name.strip_prefix("tag:") {
             Some(tag) if gateway_telemetry::tags::checked(tag, "x").is_ok() => {
@@ -238,6 +248,9 @@ pub(super) fn group_name(group: &UsageGroup) -> String {
         UsageGroup::Credential => "credential".to_owned(),
         UsageGroup::Person => "person".to_owned(),
         UsageGroup::RequestedModel => "requested_model".to_owned(),
+        UsageGroup::Session => "session".to_owned(),
+        UsageGroup::Agent => "agent".to_owned(),
+        UsageGroup::CacheMiss => CACHE_MISS.to_owned(),
         UsageGroup::Tag(tag) => format!("tag:{tag}"),
     }
 }

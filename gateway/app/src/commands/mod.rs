@@ -26,6 +26,7 @@ mod plan;
 pub(crate) mod prompts;
 mod providers;
 mod rotate;
+mod sessions;
 mod sites;
 mod spreadsheet;
 mod starter;
@@ -121,7 +122,7 @@ pub(crate) enum AdminCommand {
         #[command(subcommand)]
         command: Option<usage::UsageCommand>,
         #[command(flatten)]
-        arguments: usage::UsageArgs,
+        arguments: Box<usage::UsageArgs>,
         #[command(flatten)]
         node: NodeArgs,
     },
@@ -129,6 +130,13 @@ pub(crate) enum AdminCommand {
     Requests {
         #[command(flatten)]
         arguments: usage::RequestsArgs,
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Show what the sessions of agents cost, and why their caches missed.
+    Sessions {
+        #[command(subcommand)]
+        command: sessions::SessionsCommand,
         #[command(flatten)]
         node: NodeArgs,
     },
@@ -171,6 +179,7 @@ impl AdminCommand {
                 None => usage::usage(arguments, &node.client()?),
             },
             Self::Requests { arguments, node } => usage::requests(arguments, &node.client()?),
+            Self::Sessions { command, node } => sessions::run(command, &node.client()?),
             Self::Sites { command, node } => sites::run(command, &node.client()?),
             Self::Providers { command, node } => providers::run(command, &node.client()?),
         }

@@ -3,13 +3,13 @@
 use cluster_store::UsageRecord;
 use gateway_admin::client::AdminClient;
 use gateway_admin::display::{self, count, duration, money};
-use gateway_admin::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportTotals};
+use gateway_admin::{COMPLETE_HEADER, GAPS_HEADER, Report, ReportRow, ReportTotals};
 
 use super::node::{NodeClient, query, table};
 use super::{CommandError, print_error};
 
 #[derive(Debug, clap::Args)]
-struct Filters {
+pub(crate) struct Filters {
     /// The start: a day, time, or duration ago such as 7d.
     #[arg(long, visible_alias = "since")]
     from: Option<String>,
@@ -34,7 +34,7 @@ struct Filters {
 }
 
 impl Filters {
-    fn with<'a>(
+    pub(super) fn with<'a>(
         &'a self,
         more: &[(&'a str, &'a Option<String>)],
     ) -> Vec<(&'a str, &'a Option<String>)> {
@@ -66,7 +66,7 @@ pub(crate) enum UsageCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct UsageArgs {
     /// Comma-separated groups: key, person, team, customer, user, model, requested-model, provider,
-    /// credential, tag:NAME.
+    /// credential, session, agent, cache-miss, tag:NAME.
     #[arg(long, default_value = "team")]
     by: Option<String>,
     /// One row for each period, such as 1d, 1w or 1M.
@@ -81,6 +81,9 @@ pub(crate) struct UsageArgs {
     /// Only requests for this model name or alias.
     #[arg(long)]
     requested_model: Option<String>,
+    /// Only this session of an agent.
+    #[arg(long)]
+    session: Option<String>,
     #[command(flatten)]
     filters: Filters,
     /// Print all rows as CSV.
@@ -121,6 +124,7 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
         timezone,
         person,
         requested_model,
+        session,
         filters,
         csv,
     } = arguments;
@@ -133,6 +137,7 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
             ("timezone", timezone),
             ("person", person),
             ("requested_model", requested_model),
+            ("session", session),
             ("format", &format),
         ]),
     );
@@ -145,6 +150,9 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
         }
         if !report.complete {
             warn_incomplete(report.coverage.explanation().as_deref());
+        }
+        if report.is_of_misses() {
+            return misses(&report);
         }
         let row = |from: &str, name: String, it: &ReportTotals| {
             let [first_byte, duration] = it.latencies();
@@ -161,15 +169,10 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
                 duration,
             ]
         };
-        let rows = report.data.iter().map(|it| {
-            let names = report.group_by.iter().map(|group| {
-                it.group
-                    .get(group)
-                    .and_then(Option::as_deref)
-                    .unwrap_or("-")
-            });
-            row(&it.from, Vec::from_iter(names).join(", "), &it.totals)
-        });
+        let rows = report
+            .data
+            .iter()
+            .map(|it| row(&it.from, group_names(&report, it), &it.totals));
         let heads = [
             "FROM",
             &report.group_by.join(", ").to_uppercase(),
@@ -195,6 +198,43 @@ pub(super) fn usage(arguments: &UsageArgs, node: &NodeClient<'_>) -> Result<Stri
     })
 }
 
+fn group_names(report: &Report, row: &ReportRow) -> String {
+    let names = report.group_by.iter().map(|group| row.group.get(group));
+    Vec::from_iter(names.map(|name| name.and_then(Option::as_deref).unwrap_or("-"))).join(", ")
+}
+
+/// Formats a report of cache misses, and says what to change for each cause.
+fn misses(report: &Report) -> String {
+    let row = |from: &str, name: String, it: &ReportTotals| {
+        [
+            display::time(from),
+            name,
+            count(it.requests),
+            count(it.input_tokens),
+            money(it.cost_nano_usd),
+        ]
+    };
+    let rows = report
+        .data
+        .iter()
+        .map(|it| row(&it.from, group_names(report, it), &it.totals));
+    let total = row(&report.from, "TOTAL".to_owned(), &report.total);
+    let groups = report.group_by.join(", ").to_uppercase().replace('_', " ");
+    table(
+        ["FROM", &groups, "MISSES", "MISSED TOKENS", "COST"],
+        rows.chain([total]),
+    ) + &remedies(report.miss_causes())
+}
+
+/// Returns a line for each of these causes of cache misses, after an empty one.
+pub(super) fn remedies<'a>(causes: impl IntoIterator<Item = &'a str>) -> String {
+    let lines = display::miss_remedies(causes).into_iter();
+    match String::from_iter(lines.map(|(cause, remedy)| format!("{cause}: {remedy}\n"))) {
+        text if text.is_empty() => text,
+        text => format!("\n{text}"),
+    }
+}
+
 fn print_csv(client: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
     let headers = client.download(path, std::io::stdout().lock())?;
     let header = |name: &str| headers.get(name)?.to_str().ok();
@@ -204,7 +244,7 @@ fn print_csv(client: &AdminClient<'_>, path: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-fn warn_incomplete(gaps: Option<&str>) {
+pub(super) fn warn_incomplete(gaps: Option<&str>) {
     let gaps = gaps.unwrap_or("the node gives no reason");
     print_error(&format!("tyr: the report is incomplete: {gaps}"));
 }
@@ -316,6 +356,7 @@ fn details(record: &UsageRecord) -> String {
         details.first_token_ms.map(duration),
         details.limit.map(|it| it.id),
         record.upstream_request_id.clone(),
+        record.session.clone(),
     ];
     let facts = table(
         [
@@ -326,6 +367,7 @@ fn details(record: &UsageRecord) -> String {
             "FIRST TOKEN",
             "REFUSED BY",
             "PROVIDER'S ID",
+            "SESSION",
         ],
         [facts.map(Option::unwrap_or_default)],
     );

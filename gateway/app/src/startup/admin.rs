@@ -10,6 +10,7 @@ use std::time::Duration;
 use ::cluster::{EntityLog, StatusSnapshot};
 use anyhow::Context;
 use cluster_store::audit::AuditRow;
+use cluster_store::sessions::SessionLog;
 use cluster_store::{
     Completeness, DailyUsage, Latencies, ReconciliationQuery, RefusalSummary, RequestFilter,
     StoredUsage, SummaryQuery, UsageCoverage, UsageLog, UsageRecord, UsageSummary,
@@ -163,13 +164,21 @@ impl UsageReader for UsageLogReader {
         Ok(self
             .current()
             .usage(request_id)?
-            .map(|record| json!(record)))
+            .map(|record| json!(record.public())))
+    }
+
+    fn sessions(&self) -> Result<SessionLog, UsageUnavailable> {
+        Ok(SessionLog::new(self.current().clone()))
     }
 
     fn recent(&self, filter: &RequestFilter, limit: u32) -> Result<UsagePage, UsageUnavailable> {
         let page = self.current().search(filter, limit)?;
         Ok(UsagePage {
-            records: page.records.iter().map(|record| json!(record)).collect(),
+            records: page
+                .records
+                .into_iter()
+                .map(|record| json!(record.public()))
+                .collect(),
             next: page.next,
         })
     }

@@ -25,6 +25,7 @@ pub(crate) static DIALECT: DialectFacts = DialectFacts {
     client_protocol: ClientProtocol::Anthropic,
     models_path: "/v1/models",
     caches_only_marked: true,
+    cache_write_minutes: [5, 60],
     credential: (HeaderName::from_static("x-api-key"), ""),
     base_paths: |path, endpoint| (base_path(path, endpoint), None),
     priced_tier: service_tier,

@@ -42,6 +42,7 @@ pub(crate) static DIALECT: DialectFacts = DialectFacts {
     client_protocol: ClientProtocol::OpenAi,
     models_path: "/models",
     caches_only_marked: true,
+    cache_write_minutes: [5, 60],
     credential: (AUTHORIZATION, "Bearer "),
     base_paths: |path, _| (path.to_owned(), None),
     priced_tier: |word| Some(word).filter(|word| !matches!(*word, "standard" | "unspecified")),

@@ -63,6 +63,7 @@ pub(crate) static DIALECT: DialectFacts = DialectFacts {
     client_protocol: ClientProtocol::Gemini,
     models_path: "/models",
     caches_only_marked: false,
+    cache_write_minutes: [5, 60],
     credential: (HeaderName::from_static("x-goog-api-key"), ""),
     base_paths: |path, _| (base_path(path), None),
     priced_tier: |word| Some(word).filter(|word| !matches!(*word, "standard" | "unspecified")),

@@ -46,6 +46,7 @@ pub(crate) static DIALECT: DialectFacts = DialectFacts {
     client_protocol: ClientProtocol::OpenAi,
     models_path: "/models",
     caches_only_marked: false,
+    cache_write_minutes: [30, 720],
     credential: (AUTHORIZATION, "Bearer "),
     base_paths,
     priced_tier: |word| Some(service_tier(word)),

@@ -12,7 +12,8 @@ use policy::PromptPrefix;
 
 use super::INLINE_MEDIA_BYTES;
 use super::cache_markers::{self, CacheMarkers};
-use super::prompt_parts::PromptParts;
+use super::prompt_outline::{OutlineBuilder, PromptOutline};
+use super::prompt_parts::{PromptParts, role};
 use crate::json_index::RawJson;
 
 /// The most links that a chain keeps besides the system prompt's. Each costs a lookup if the prompt is
@@ -41,6 +42,7 @@ pub struct PromptChain {
     pub opening: u64,
     /// True if the prompt contains no earlier response.
     pub is_first_turn: bool,
+    pub outline: PromptOutline,
 }
 
 /// Hashes the parts of a prompt, one after the other.
@@ -56,14 +58,13 @@ struct ChainBuilder<'a> {
     marked: Vec<PromptPrefix>,
 }
 
-fn role(message: RawJson<'_>) -> Option<&str> {
-    Some(message.field("role")?.get().trim_matches('"'))
-}
-
 /// Returns true for the messages with which OpenAI's protocols state the system prompt and further tools.
 fn is_instruction(message: &RawJson<'_>) -> bool {
-    matches!(role(*message), Some("system" | "developer"))
-        || message.field("type").map(RawJson::get) == Some("\"additional_tools\"")
+    matches!(role(*message), Some("system" | "developer")) || is_tools(*message)
+}
+
+fn is_tools(message: RawJson<'_>) -> bool {
+    message.field("type").map(RawJson::get) == Some("\"additional_tools\"")
 }
 
 impl ChainBuilder<'_> {
@@ -75,8 +76,8 @@ impl ChainBuilder<'_> {
         }
     }
 
-    /// Adds a block of the system prompt or a message, and returns the prefix that ends with it.
-    fn add(&mut self, part: RawJson<'_>) -> PromptPrefix {
+    /// Adds a block of the system prompt or a message. Returns the prefix that ends with it, and its own hash.
+    fn add(&mut self, part: RawJson<'_>) -> (PromptPrefix, u64) {
         let json = part.get().as_bytes();
         let markers = self.markers.of(part);
         let whole = if markers.is_empty() {
@@ -98,7 +99,7 @@ impl ChainBuilder<'_> {
         };
         let prefix = self.prefix(whole, json.len());
         (self.parts, self.bytes) = (prefix.link ^ self.tools, prefix.size);
-        prefix
+        (prefix, whole)
     }
 
     fn keep_last_links(&mut self) {
@@ -130,13 +131,15 @@ impl PromptChain {
             system_links: 0,
             marked: Vec::new(),
         };
+        let mut outline = OutlineBuilder::new(&parts, builder.tools);
         let mut messages = parts.messages().peekable();
         let leading = std::iter::from_fn(|| messages.next_if(is_instruction));
-        let system = parts
-            .system()
-            .chain(leading)
-            .map(|part| builder.add(part))
-            .last();
+        let mut system = None;
+        for part in parts.system().chain(leading) {
+            let (prefix, hash) = builder.add(part);
+            outline.add_instruction(hash, is_tools(part));
+            system = Some(prefix);
+        }
         // Without a system prompt, the first prefix has only the tools.
         let system = system.or_else(|| {
             messages.peek()?;
@@ -148,9 +151,10 @@ impl PromptChain {
         builder.links.push(system.link);
         builder.system_links = builder.links.len();
         let (mut opening, mut is_opening, mut is_first_turn) = (builder.parts, true, true);
-        let mut tail = [None; TAIL];
+        let (mut tail, mut task_messages) = ([None; TAIL], 0);
         for (position, message) in messages.enumerate() {
-            let prefix = builder.add(message);
+            let (prefix, hash) = builder.add(message);
+            outline.add_message(message, hash);
             builder.links.push(prefix.link);
             tail[position % TAIL] = Some(prefix);
             if builder.links.len() >= 2 * MAX_LINKS {
@@ -164,6 +168,7 @@ impl PromptChain {
                     (opening, is_opening) = (builder.parts, role != Some("user"));
                 }
                 is_first_turn &= !matches!(role, None | Some("assistant" | "model"));
+                task_messages += usize::from(is_first_turn);
             }
         }
         builder.keep_last_links();
@@ -175,6 +180,7 @@ impl PromptChain {
             has_media,
             opening,
             is_first_turn,
+            outline: outline.finish(task_messages),
         })
     }
 

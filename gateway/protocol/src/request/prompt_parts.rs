@@ -1,5 +1,7 @@
 //! Finds the tools, the system prompt and the messages of a request, in any protocol.
 
+use gateway_json::hash::hash;
+
 use crate::json_index::RawJson;
 
 /// Claude Code begins its system prompt with this line, which changes between turns. Anthropic removes it
@@ -14,6 +16,11 @@ pub(super) struct PromptParts<'a> {
     /// A legacy completion's text, or the stored prompt that a request of the Responses API names.
     prompt: Option<RawJson<'a>>,
     messages: Option<RawJson<'a>>,
+    /// For how long the provider should cache the prompt.
+    pub(super) lifetime: Option<RawJson<'a>>,
+    /// Hashes of the settings that providers write into the prompt, beside the tools or the system prompt.
+    pub(super) tool_settings: u64,
+    pub(super) system_settings: u64,
 }
 
 impl<'a> PromptParts<'a> {
@@ -27,6 +34,22 @@ impl<'a> PromptParts<'a> {
                 }
                 Ok("prompt") => &mut parts.prompt,
                 Ok("messages" | "contents" | "input") => &mut parts.messages,
+                Ok("prompt_cache_retention") => &mut parts.lifetime,
+                Ok("prompt_cache_options") => {
+                    parts.lifetime = value.field("ttl").or(parts.lifetime);
+                    continue;
+                }
+                Ok("tool_choice" | "toolConfig" | "parallel_tool_calls") => {
+                    parts.tool_settings ^= hash(value.get().as_bytes());
+                    continue;
+                }
+                Ok(
+                    "thinking" | "reasoning" | "reasoning_effort" | "output_config"
+                    | "response_format" | "text" | "speed",
+                ) => {
+                    parts.system_settings ^= hash(value.get().as_bytes());
+                    continue;
+                }
                 _ => continue,
             };
             if !matches!(value.get(), "null" | "\"\"") {
@@ -55,4 +78,8 @@ impl<'a> PromptParts<'a> {
 fn items(value: Option<RawJson<'_>>) -> impl Iterator<Item = RawJson<'_>> {
     let single = value.filter(|value| !value.get().starts_with('['));
     value.into_iter().flat_map(RawJson::items).chain(single)
+}
+
+pub(super) fn role(message: RawJson<'_>) -> Option<&str> {
+    Some(message.field("role")?.get().trim_matches('"'))
 }

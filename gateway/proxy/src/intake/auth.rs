@@ -104,6 +104,10 @@ impl<'a> SentKey<'a> {
         SentKey(own.or_else(|| standard_keys(headers).next()))
     }
 
+    pub(crate) fn bytes(self) -> Option<&'a [u8]> {
+        self.0
+    }
+
     /// Returns true if `value` contains the key.
     pub(crate) fn is_in(self, value: &HeaderValue) -> bool {
         let value = value.as_bytes();

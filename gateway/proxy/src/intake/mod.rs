@@ -1,5 +1,6 @@
 //! The first phase: finds the endpoint and the caller of a request, and reads its body.
 
+pub(crate) mod agent_session;
 pub(crate) mod auth;
 pub(crate) mod body;
 pub(crate) mod freeze_detector;

@@ -12,6 +12,7 @@ use pingora_core::protocols::http::ServerSession;
 use policy::{Choice, ModelId, Snapshot, Timestamp};
 use uuid::{ContextV7, Uuid};
 
+use crate::intake::agent_session::AgentSession;
 use crate::intake::headers::accepted_request_id;
 use crate::state::routing_notes::{RoutingNotes, choice_name};
 use crate::state::services::Services;
@@ -30,6 +31,7 @@ pub(crate) struct Origin {
     pub method: Method,
     /// Set if the client is a coding agent that needs its own form of refusals.
     pub agent: Option<CodingAgent>,
+    pub session: Option<Arc<AgentSession>>,
     /// The trace context of the request; `None` unless traces are exported.
     pub trace: Option<TraceContext>,
     pub timeline: Timeline,
@@ -66,6 +68,7 @@ impl Origin {
             record_id,
             method: session.req_header().method.clone(),
             agent: CodingAgent::from_headers(headers),
+            session: AgentSession::from_headers(headers).map(Arc::new),
             client: peer_address(session)
                 .map(|sender| services.trusted_proxies.client_of(sender, headers)),
             trace: services

@@ -71,6 +71,9 @@ pub(crate) struct Outcome {
     pub earlier_tokens: u64,
     pub earlier_cost: NanoUsd,
     pub details: Option<Box<UsageDetails>>,
+    /// The id of the session, if it comes from the prompt because the client names none.
+    pub session: Option<String>,
+    pub cache_facts: Option<String>,
     /// The stored objects that the request has created or changed.
     pub objects: Vec<StoredObject>,
     pub first_byte: Option<Duration>,
@@ -343,6 +346,7 @@ impl RequestGuard {
                 details: self.with_diagnosis(details, skipped),
                 objects: std::mem::take(&mut self.outcome.objects),
                 charges: charges.unwrap_or_default(),
+                cache_facts: self.outcome.cache_facts.take(),
                 ..self.record()
             });
         } else if let (Some(cause), Some(_)) = (self.outcome.reason, self.endpoint) {
@@ -496,6 +500,7 @@ impl RequestGuard {
         let outcome = &self.outcome;
         let key = self.key();
         let customer = key.and_then(|key| self.live.policy.customer_of(key));
+        let (session, agent) = self.session();
         UsageRecord {
             request_id: self.origin.record_id.clone(),
             key: key.map_or("", |key| &key.name).to_owned(),
@@ -520,6 +525,9 @@ impl RequestGuard {
             end: self.end,
             upstream_request_id: outcome.upstream_request_id.clone(),
             tags: self.tags(),
+            session,
+            agent,
+            cache_facts: None,
             details: None,
             objects: Vec::new(),
             charges: Vec::new(),
@@ -645,6 +653,7 @@ impl RequestGuard {
             return;
         };
         let (cost, phases) = (self.total_cost(), self.phases());
+        let (session, agent) = self.session();
         let outcome = std::mem::take(&mut self.outcome);
         exporter.export(otlp::FinishedRequest {
             trace: trace.clone(),
@@ -663,6 +672,8 @@ impl RequestGuard {
             team: self.key().and_then(|key| key.team.clone()),
             user: self.user().map(Arc::from),
             tags: self.tags(),
+            session,
+            agent,
             rule: outcome.rule,
             model: outcome.model.unwrap_or_default(),
             stream: outcome.stream,
@@ -687,6 +698,15 @@ impl RequestGuard {
 
     pub(crate) fn user(&self) -> Option<&str> {
         self.caller.as_ref()?.user.as_deref()
+    }
+
+    /// Returns the ids of the request's session and subagent.
+    fn session(&self) -> (Option<String>, Option<String>) {
+        let Some(session) = &self.origin.session else {
+            return (None, None);
+        };
+        let id = session.id.as_ref().or(self.outcome.session.as_ref());
+        (id.cloned(), id.and(session.agent.clone()))
     }
 
     fn tags(&self) -> Tags {

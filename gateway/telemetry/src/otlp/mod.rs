@@ -121,6 +121,9 @@ pub struct FinishedRequest {
     /// The end user.
     pub user: Option<Arc<str>>,
     pub tags: Tags,
+    /// The ids of the agent's session and of its subagent.
+    pub session: Option<String>,
+    pub agent: Option<String>,
     /// The name of the routing rule that selected the candidate models, if one did.
     pub rule: Option<Arc<str>>,
     /// The model that the client asked for.

@@ -52,6 +52,16 @@ impl FinishedRequest {
         failed.then(|| self.reason.unwrap_or(self.end))
     }
 
+    /// The attributes that name the session and the subagent.
+    fn conversation(&self) -> impl Iterator<Item = KeyValue> {
+        let ids = [
+            ("gen_ai.conversation.id", &self.session),
+            ("gen_ai.agent.id", &self.agent),
+        ];
+        ids.into_iter()
+            .filter_map(|(name, id)| Some(KeyValue::new(name, id.clone()?)))
+    }
+
     fn time(&self, since_start: Duration) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.started_at.0) + since_start
     }
@@ -111,6 +121,7 @@ fn server_span(request: &FinishedRequest) -> SpanData {
             saturating_i64(*ms),
         ));
     }
+    own.extend(request.conversation());
     for (name, value) in &request.tags {
         own.push(KeyValue::new(format!("tyr.tag.{name}"), value.clone()));
     }
@@ -147,6 +158,7 @@ fn attempt_span(request: &FinishedRequest, attempt: &Attempt, number: usize) -> 
         ],
         None => vec![KeyValue::new("gen_ai.tool.name", attempt.model.clone())],
     });
+    own.extend(request.conversation());
     let is_last = number == request.attempts.len();
     let error = match attempt.outcome {
         AttemptLabel::Answered => request.error().filter(|_| is_last),
@@ -214,7 +226,7 @@ fn span(
     time: Range<SystemTime>,
     mut attributes: Vec<KeyValue>,
 ) -> SpanData {
-    // Clients choose the model, the user and the tags, and may put a key there by mistake.
+    // Clients choose the model, the user, the session and the tags, and may put a key there by mistake.
     for attribute in &mut attributes {
         if let Value::String(text) = &attribute.value
             && let Cow::Owned(redacted) = secret_detector::redact(text.as_str())

@@ -4,6 +4,8 @@ use super::*;
 
 fn request(content: Option<Content>) -> FinishedRequest {
     FinishedRequest {
+        session: None,
+        agent: None,
         method: http::Method::POST,
         trace: TraceContext::of_request(&HeaderMap::new(), 1.0),
         started_at: Timestamp(1_000),

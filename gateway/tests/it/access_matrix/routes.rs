@@ -34,7 +34,8 @@ fn company_with_history() -> Company {
         let secret = value(&node.admin("POST", &format!("{path}/rotate")));
         let mut body = chat(MODEL, 5);
         body["messages"][0]["content"] = format!("prompt of {name}").into();
-        let response = node.ask(&Ask::post("/v1/chat/completions", &body).bearer(&secret));
+        let ask = Ask::post("/v1/chat/completions", &body).header("x-tyr-session", &name);
+        let response = node.ask(&ask.bearer(&secret));
         let id = response.header("x-request-id").unwrap();
         for path in [
             format!("/api/usage/{id}"),
@@ -144,6 +145,7 @@ impl<'a> Call<'a> {
             "people/{name}" => self.sign(),
             "providers/{name}/test" => "openai".to_owned(),
             "rollouts/{revision}" => "1".to_owned(),
+            "sessions/{id}" => encoded(&self.key),
             route if route.contains("{request_id}") => {
                 let records = node.shown(&format!(
                     "/api/usage?key={}&model={MODEL}",
@@ -208,7 +210,7 @@ impl<'a> Call<'a> {
             ("GET", "applies/{id}/rollback") => {
                 Ask::get(&format!("/history/{}/rollback", self.parameter()))
             }
-            ("GET", page @ ("limits" | "limits/watchlist" | "people")) => {
+            ("GET", page @ ("limits" | "limits/watchlist" | "people" | "sessions")) => {
                 Ask::get(&format!("/{page}"))
             }
             ("GET", "people/{name}") => Ask::get(&format!("/people/one?name={}", self.sign())),
@@ -220,6 +222,7 @@ impl<'a> Call<'a> {
                     ("account", LEAVER),
                 ],
             ),
+            ("GET", "sessions/{id}") => Ask::get(&format!("/sessions/one?id={}", self.parameter())),
             ("GET", "usage/{request_id}") => Ask::get(&format!("/requests/{}", self.parameter())),
             ("GET", "requests/{request_id}/content") => {
                 Ask::get(&format!("/requests/{}?content=1", self.parameter()))

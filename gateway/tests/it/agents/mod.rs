@@ -4,6 +4,7 @@
 mod budgets;
 mod caches;
 mod refusals;
+pub mod sessions;
 mod stops;
 mod system_tier;
 

@@ -57,6 +57,9 @@ class Provider(ThreadingHTTPServer):
         self.largest_prompt = 0
         self.cache = set[bytes]()
 
+    def admits(self, credential: str) -> bool:
+        return True
+
     def agent_of(self, request: Json) -> str:
         raise NotImplementedError
 
@@ -223,6 +226,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        if not self.server.admits(self.headers["x-api-key"] or self.headers["authorization"]):
+            return self.send_error(503)
         # Claude Code has the tokens of a large file counted before it reads it.
         if "/count_tokens" in self.path:
             kind = "application/json"

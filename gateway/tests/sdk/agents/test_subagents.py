@@ -43,13 +43,16 @@ listen tyr
 
 
 class Gateway:
-    """Three nodes behind a load balancer, with one key that has `limits`."""
+    """Three nodes behind a load balancer, with one key that has `limits`. `lists` have further models and providers."""
 
-    def __init__(self, processes: harness.Processes, provider: Provider, limits: str) -> None:
-        grants = "providers: [{name: openai}, {name: anthropic}]"
+    def __init__(
+        self, processes: harness.Processes, provider: Provider, limits: str, **lists: str
+    ) -> None:
+        spare = ", {name: spare, weight: 0}" if "providers" in lists else ""
+        grants = f"providers: [{{name: openai}}, {{name: anthropic}}{spare}]"
         key = f"  - {{name: developer, value: {KEY}, {grants}, {limits}}}\n"
         self.nodes = fleet.start_fleet(
-            processes, "dev", provider.server_port, 3, more=key, models=MODELS
+            processes, "dev", provider.server_port, 3, more=key, **{"models": MODELS} | lists
         )
         eventually(
             "each node reaches the others",
@@ -85,14 +88,14 @@ class Gateway:
 
 
 @contextlib.contextmanager
-def serving(provider: Provider, limits: str) -> Iterator[Gateway]:
+def serving(provider: Provider, limits: str, **lists: str) -> Iterator[Gateway]:
     with contextlib.ExitStack() as cleanup:
         cleanup.enter_context(provider)
         threading.Thread(target=provider.serve_forever).start()
         cleanup.callback(provider.shutdown)
         # Postgres does not run as root, so it cannot enter the folders of pytest.
         folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="tyr-agents-"))
-        yield Gateway(cleanup.enter_context(harness.Processes(folder)), provider, limits)
+        yield Gateway(cleanup.enter_context(harness.Processes(folder)), provider, limits, **lists)
 
 
 def provider_for(agent: str, plan: Plan, home: Path) -> Provider:

@@ -9,6 +9,7 @@ pub(crate) mod entities;
 pub(crate) mod fleet;
 pub(crate) mod objects;
 pub(crate) mod reconciliation;
+pub(crate) mod sessions;
 pub(crate) mod summary;
 pub(crate) mod usage;
 
@@ -71,6 +72,12 @@ macro_rules! store_suite {
                 expired_objects_are_removed;
             reconciliation:
                 records_and_totals_are_read_by_node;
+            sessions:
+                a_session_is_the_same_in_any_order_of_arrival,
+                two_nodes_add_each_record_once,
+                a_predecessor_is_found_behind_the_turns_of_subagents,
+                a_provider_has_misses_only_once_it_has_reported_a_cache,
+                retention_removes_sessions_and_reports_say_so;
             summary:
                 reports_are_sums_of_records,
                 a_report_has_no_more_rows_than_asked_for,

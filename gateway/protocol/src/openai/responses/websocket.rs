@@ -116,14 +116,20 @@ impl CreateMessage {
         let metadata = view::field(&self.text, b"client_metadata").unwrap_or_default();
         let header = |(name, value): (&[u8], &[u8])| {
             let name = std::str::from_utf8(name).ok()?;
-            let name = name
-                .strip_prefix("ws_request_header_")
-                .map_or(name.to_owned(), |it| it.replace('_', "-"));
+            let name = match name {
+                "session_id" | "thread_id" => Some(name),
+                _ => name.strip_prefix("ws_request_header_"),
+            }
+            .map_or(name.to_owned(), |it| it.replace('_', "-"));
             // Any other header could name a credential or an end user, which only a proxy may do.
             let is_of_codex = ["x-codex-", "x-openai-"]
                 .iter()
                 .any(|it| name.starts_with(it));
-            let is_allowed = is_of_codex || matches!(&*name, "traceparent" | "tracestate");
+            let is_allowed = is_of_codex
+                || matches!(
+                    &*name,
+                    "traceparent" | "tracestate" | "session-id" | "thread-id"
+                );
             let value =
                 view::owned_text(value).filter(|it| is_allowed && it.len() <= HEADER_BYTES_MAX)?;
             Some((name.try_into().ok()?, value.try_into().ok()?))

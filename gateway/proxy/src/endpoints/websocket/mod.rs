@@ -43,6 +43,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use uuid::Uuid;
 
+use crate::intake::agent_session::AgentSession;
 use crate::intake::origin::Origin;
 use crate::reply::error_reply::{ErrorReason, ErrorReply};
 use crate::reply::relay::until_true;
@@ -349,7 +350,10 @@ impl Connection {
             let reply = ErrorReply::new(ErrorReason::Internal, "internal error of the gateway");
             return self.refuse(&reply, stream_id.as_deref()).await;
         };
-        let ctx = RequestContext::child(&self.services, &self.origin);
+        let mut ctx = RequestContext::child(&self.services, &self.origin);
+        // A message may name another session or subagent than the handshake.
+        let agent_session = AgentSession::from_headers(&session.0.req_header().headers);
+        Arc::make_mut(&mut ctx.origin).session = agent_session.map(Arc::new);
         let recipient = Recipient {
             stream_id: stream_id.clone(),
             outbox: self.outbox.clone(),

@@ -19,6 +19,7 @@ use crate::state::context::CallContext;
 use crate::state::in_place;
 
 mod abandoned;
+mod agent_turn;
 mod attempts;
 mod cached_prompt;
 mod checkpoint;
@@ -230,6 +231,7 @@ impl RequestAccount {
             completion: OnceLock::new(),
         });
         account.estimate_prompt();
+        account.name_session();
         account
     }
 
@@ -301,6 +303,7 @@ impl RequestAccount {
         let (usage, mut basis) = self.usage(end);
         self.learn(&usage, basis);
         self.compare_latency(&usage, basis);
+        self.guard.outcome.cache_facts = self.cache_facts(&usage, basis);
         // Reuse the early cost only after a success. Otherwise the usage may have been estimated differently.
         let early = self.early_bill.take().filter(|_| end == EndReason::Success);
         let bill = early.or_else(|| self.bill(&usage, basis));

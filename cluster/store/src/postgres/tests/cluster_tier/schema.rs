@@ -214,3 +214,25 @@ fn every_table_has_a_primary_key() {
             AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = pg_class.oid AND indisprimary)";
     assert_eq!(server.admin(&database, without).trim(), "none");
 }
+
+#[test]
+fn nodes_build_a_missing_or_broken_index_of_sessions() {
+    let server = postgres::shared();
+    let database = server.database();
+    let stores = [(); 2].map(|()| PostgresStore::open(&config(server, &database)).unwrap());
+    let index = "indexrelid = to_regclass('usage_record_by_session')";
+    let is_valid = || {
+        server.admin(
+            &database,
+            &format!("SELECT indisvalid FROM pg_index WHERE {index}"),
+        ) == "t"
+    };
+    assert!(is_valid(), "the migration builds it for a small table");
+    let invalidate = format!("UPDATE pg_index SET indisvalid = false WHERE {index}");
+    for damage in ["DROP INDEX usage_record_by_session", &invalidate] {
+        server.admin(&database, damage);
+        assert!(!is_valid());
+        stores.iter().for_each(PostgresStore::build_session_index);
+        within(Duration::from_secs(30), "the index is valid", is_valid);
+    }
+}

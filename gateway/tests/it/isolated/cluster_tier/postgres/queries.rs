@@ -49,8 +49,10 @@ const OF_A_SECOND: [&str; 9] = [
 ];
 
 /// Every two seconds, a node without a cluster looks for lost records and for other nodes, and renews
-/// its lease on the database. Less often, it stores its mark.
-const OF_A_CHECK: [&str; 5] = [
+/// its lease on the database. It also looks for new records of sessions. Less often, it stores its mark.
+const OF_A_CHECK: [&str; 7] = [
+    "SELECT round ||",
+    "SELECT coalesce(bool_or(indisvalid)",
     "SELECT id FROM unnest",
     "WITH intact AS",
     "SELECT name, stored_until_ms",
