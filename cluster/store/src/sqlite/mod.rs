@@ -490,7 +490,16 @@ fn insert<'a>(
         }
     }
     queue_for_hub(transaction, &fresh).map_err(failed("queue usage records for the hub"))?;
+    queue_for_sessions(transaction, &fresh).map_err(failed("queue the records of sessions"))?;
     Ok((fresh, additions))
+}
+
+/// Does the work of the trigger `usage_record_of_session`, because a node's connection has triggers off.
+fn queue_for_sessions(connection: &Connection, records: &[&UsageRecord]) -> rusqlite::Result<()> {
+    let mut insert =
+        connection.prepare_cached("INSERT OR IGNORE INTO session_queue VALUES (?1)")?;
+    let mut of_sessions = records.iter().filter(|record| record.session.is_some());
+    of_sessions.try_for_each(|record| insert.execute([&record.request_id]).map(drop))
 }
 
 /// Adds the records to the outbox that an edge site sends to its hub. Does nothing in the store of

@@ -63,6 +63,7 @@ fn conf(upstream: &Upstream) -> Conf {
     let price = "{input: 4, cache_read: 0.2, cache_write: 5, output: 20}";
     conf.models += &(model("opus", "anthropic", price, 128_000)
         + &model("sonnet", "anthropic", price, 128_000));
+    conf.more += "governance: {users: {trusted_from: [127.0.0.1]}}\n";
     conf.models += &model("opus", "spare", price, 128_000);
     conf.keys = conf.keys.replace(
         "{name: anthropic}",

@@ -69,6 +69,7 @@ class Ledger:
 
 class ClaudeCode(Ledger, Anthropic):
     kind, model, other_model = "anthropic", OPUS, "claude-opus-5"
+    spare = ""
     settings = {  # noqa: RUF012
         "system": ["--append-system-prompt", "Be brief.", "--system-prompt-snapshot", "off"],
         "tools": ["--disallowedTools", "Edit"],
@@ -81,6 +82,7 @@ class ClaudeCode(Ledger, Anthropic):
 
 class Codex(Ledger, OpenAi):
     kind, model, other_model, sockets = "openai", ASTRA, "gpt-6-sol", False
+    spare = "responses_api: true, "
     settings = {  # noqa: RUF012
         "system": ["-c", 'instructions="Be brief."'],
         "tools": ["-c", "features.view_image=false"],
@@ -117,7 +119,7 @@ def work(provider):
     """Returns the cost of the misses by cause, according to the provider and to Tyr."""
     spare = (
         f"  - {{name: spare, kind: {provider.kind}, base_url: 'http://127.0.0.1:{provider.server_port}/v1',"
-        " allow_private_addresses: true, keys: [{name: main, value: sk-upstream-spare-0000000000}]}\n"
+        f" {provider.spare}allow_private_addresses: true, keys: [{{name: main, value: sk-upstream-spare-0000000000}}]}}\n"
     )
     models = "".join(
         f"  - {{name: {model}, provider: {name}, {PRICE}}}\n"
