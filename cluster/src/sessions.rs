@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster_store::{SqlStore, Store, sessions};
+use cluster_store::{SqlStore, Store, StoreError, sessions};
 use tokio::time::sleep;
 
 use crate::error::StartError;
@@ -41,7 +41,7 @@ async fn run(store: &dyn SqlStore, status: &NodeStatus) {
             let begun = Instant::now();
             match sessions::run_round(store) {
                 Ok(Some(true)) => yield_to_writers(begun.elapsed(), status).await,
-                Ok(_) => break,
+                Ok(_) | Err(StoreError::Unavailable { .. }) => break,
                 Err(error) => {
                     tracing::warn!(%error, "cannot process the records of sessions");
                     sleep(RETRY_PAUSE).await;

@@ -315,7 +315,10 @@ impl Node {
         }
         self.journal.stop();
         self.purger.stop();
-        self.sessions.stop();
+        // SQLite must be idle to close. A round at Postgres may hang, and loses nothing if it is cut off.
+        if !self.store.is_shared() {
+            self.sessions.stop();
+        }
         self.store.close();
         let status = self.status.snapshot();
         if status.records_held > 0 {

@@ -5,6 +5,7 @@ import time
 import urllib.request
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from typing import ClassVar
 
 import pytest
 from coding_agents import claude, codex, told
@@ -26,6 +27,10 @@ PROMPT = "Have subagents review the code."
 
 class Ledger:
     """Gives a provider a cache for each model and credential, which expires. Books what each disturbance costs."""
+
+    # An agent is disturbed by further arguments, or by a change in the transcript that it resumes.
+    settings: ClassVar = {}
+    edits: ClassVar = {"history": ("module main_1", "module edited")}
 
     def __init__(self, home):
         super().__init__(PLAN, home)
@@ -62,15 +67,15 @@ class Ledger:
             self.caches.clear()
         elif cause == "idle":
             time.sleep(LIFETIME_SECONDS + 5)
-        elif cause == "history":
+        elif cause in self.edits:
             for transcript in self.home.rglob("*.jsonl"):
-                transcript.write_text(transcript.read_text().replace("module main_1", "module edited"))
+                transcript.write_text(transcript.read_text().replace(*self.edits[cause]))
 
 
 class ClaudeCode(Ledger, Anthropic):
     kind, model, other_model = "anthropic", OPUS, "claude-opus-5"
     spare = ""
-    settings = {  # noqa: RUF012
+    settings: ClassVar = {
         "system": ["--append-system-prompt", "Be brief.", "--system-prompt-snapshot", "off"],
         "tools": ["--disallowedTools", "Edit"],
     }
@@ -83,9 +88,10 @@ class ClaudeCode(Ledger, Anthropic):
 class Codex(Ledger, OpenAi):
     kind, model, other_model, sockets = "openai", ASTRA, "gpt-6-sol", False
     spare = "responses_api: true, "
-    settings = {  # noqa: RUF012
-        "system": ["-c", 'instructions="Be brief."'],
-        "tools": ["-c", "features.view_image=false"],
+    # Codex appends changed settings to the conversation, which keeps the cache.
+    edits = Ledger.edits | {
+        "system": ("You are Codex, an", "You are Codex, a brief"),
+        "tools": ('"name":"wait"', '"name":"await"'),
     }
 
     def run(self, url):
