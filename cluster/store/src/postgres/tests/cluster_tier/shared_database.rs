@@ -60,7 +60,7 @@ fn every_name_of_the_migrations_is_known() {
         AND relkind <> 'S' AND oid NOT IN (SELECT conindid FROM pg_constraint)
         AND relname NOT IN ('tyr_schema', 'usage_record_by_start', 'usage_record_by_key',
             'usage_record_by_team', 'usage_record_by_user', 'usage_record_unsuccessful',
-            'usage_record_by_client_id')";
+            'usage_record_by_client_id', 'usage_record_by_session')";
     for name in server.admin(&database, names).lines() {
         assert!(names_after(0).contains(&name), "{name}");
     }
