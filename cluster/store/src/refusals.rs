@@ -61,6 +61,7 @@ pub(super) fn find(
         .is_none_or(|it| it == RequestOutcome::Refused);
     let needs_admission = filter.provider.is_some()
         || !filter.tags.is_empty()
+        || filter.session.is_some()
         || filter.min_duration_ms.max(filter.min_attempts) > Some(0);
     if !filter.has_refusals || !has_end || needs_admission {
         return Ok(Vec::new());

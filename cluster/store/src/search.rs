@@ -30,6 +30,8 @@ pub struct RequestFilter {
     pub team: Option<String>,
     pub user: Option<String>,
     pub customer: Option<String>,
+    /// The id of an agent's session. Requests that were refused before admission never match.
+    pub session: Option<String>,
     /// Matches a request if any of its attempts went to this provider.
     pub provider: Option<String>,
     /// The names and values of tags that a request must have. Requests that were refused before
@@ -228,6 +230,9 @@ impl Search<'_> {
         }
         for (name, value) in filter.tags.clone() {
             select.push_any_of(&[(UsageGroup::Tag(name), value)], self.store.dialect());
+        }
+        if let Some(session) = &filter.session {
+            select.push(" AND session = ").push_text(session);
         }
         filter.push_cause(select, "details");
         if let Some(least) = filter.min_attempts {

@@ -41,6 +41,7 @@ pub(crate) struct ListQuery {
     user: Option<String>,
     model: Option<String>,
     site: Option<String>,
+    session: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -185,6 +186,7 @@ pub(crate) async fn list(
         user: query.user,
         model: query.model,
         site: query.site,
+        session: query.session,
         ..ReportQuery::default()
     };
     let summary = by_session(&shared, &scope, &query)?;
@@ -206,11 +208,7 @@ pub(crate) async fn show(
         ..ReportQuery::default()
     };
     let summary = by_session(&shared, &scope, &all_time)?;
-    let session = only_session(
-        read_list(&shared, summary.clone(), TimeZone::UTC)
-            .await?
-            .data,
-    )?;
+    let session = only_session(read_list(&shared, summary.clone(), TimeZone::UTC).await?)?;
     let first = session
         .first_at
         .as_deref()
@@ -266,16 +264,24 @@ fn by_session(
 }
 
 /// Clients choose the ids, so two keys may have used the same one.
-fn only_session(mut sessions: Vec<SessionView>) -> Result<SessionView, ApiError> {
+fn only_session(list: SessionList) -> Result<SessionView, ApiError> {
+    let mut sessions = list.data;
     if sessions.len() > 1 {
         let keys = Vec::from_iter(sessions.iter().map(|it| format!("'{}'", it.key))).join(", ");
         let message =
             format!("several keys have a session with this id; choose one as `key`: {keys}");
         return Err(ApiError::conflict("conflict", message));
     }
-    sessions
-        .pop()
-        .ok_or_else(|| ApiError::not_found("no session has this id"))
+    sessions.pop().ok_or_else(|| {
+        let gaps = list
+            .coverage
+            .explanation()
+            .map(|gaps| format!(", but {gaps}"));
+        ApiError::not_found(format!(
+            "no session has this id{}",
+            gaps.unwrap_or_default()
+        ))
+    })
 }
 
 async fn read_list(

@@ -1,6 +1,7 @@
 //! Numbers, limits and requests in words, for the console and the command line.
 
 use cluster_store::{AttemptDetails, EndReason, Phase, RequestOutcome, UsageRecord};
+use gateway_protocol::ApiOperation;
 use gateway_proxy::limit_status::{Amount, LimitStanding};
 use policy::{CounterId, MissCause, NanoUsd, Period, Timestamp};
 
@@ -51,6 +52,19 @@ pub fn duration(millis: u64) -> String {
     }
 }
 
+/// Returns the model of a request, and says if it has only counted tokens.
+pub fn model(record: &UsageRecord) -> String {
+    let model = record
+        .model_served
+        .as_ref()
+        .unwrap_or(&record.model_requested);
+    let mut counting = ApiOperation::ALL
+        .into_iter()
+        .filter(|it| it.counts_tokens());
+    let is_count = counting.any(|it| it.as_str() == record.endpoint);
+    format!("{model}{}", if is_count { " (token count)" } else { "" })
+}
+
 /// Returns the provider and the credential of a request, as `provider/credential`.
 pub fn account(record: &UsageRecord) -> String {
     let names = [&record.provider, &record.credential].into_iter().flatten();
@@ -66,7 +80,7 @@ pub fn miss_remedies<'a>(
             "The conversation moved to another model. Keep one model for a task, and check for failovers and routing rules that depend on the request."
         }
         MissCause::Account => {
-            "The conversation moved to another provider, credential or server. After a failover, check that provider's health and rate limits. Otherwise, check for `balancing: least_requests`, changed weights, and more than 30 requests a minute."
+            "The conversation moved to another provider, credential, server or `prompt_cache_key`. After a failover, check the first provider's health, pauses and rate limits. Otherwise, check for `balancing: least_requests`, changed weights, and more than 30 requests a minute."
         }
         MissCause::Tools => {
             "The tools changed. Connect MCP servers before a task begins, and keep the tools in one order."
@@ -75,13 +89,13 @@ pub fn miss_remedies<'a>(
             "The system prompt or the reasoning settings changed. Move times and other changing text into the last message."
         }
         MissCause::History => {
-            "Earlier messages changed. Only append to a conversation, or trim it in rare, large steps."
+            "Earlier messages changed, as in a compaction. Only append to a conversation, or trim it in rare, large steps."
         }
         MissCause::Idle => {
             "The cache expired during a pause. Ask for a longer lifetime, or begin a new session after a break."
         }
         MissCause::Provider => {
-            "Nothing had changed, so the provider lost the cache. If that is frequent, set `prompt_cache_key` or report it to the provider."
+            "Nothing had changed, so the provider lost the cache. If that is frequent, make sure that requests have a `prompt_cache_key`, and report it to the provider."
         }
         MissCause::Unknown => {
             "Tyr could not compare the turns. The provider stores the conversation, the client's credential changed, turns are missing, or the request had no cache marker."

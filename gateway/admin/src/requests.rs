@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use cluster_store::sessions::bounded_id;
 use cluster_store::{RequestFilter, RequestOutcome};
 use policy::TimeZone;
 use serde::Deserialize;
@@ -29,6 +30,7 @@ pub(crate) struct RequestQuery {
     provider: Option<String>,
     tag: Option<String>,
     site: Option<String>,
+    session: Option<String>,
     cause: Option<String>,
     model: Option<String>,
     min_duration_ms: Option<u64>,
@@ -109,6 +111,7 @@ async fn search(
         user: query.user,
         customer: query.customer,
         provider: query.provider,
+        session: query.session.map(|id| bounded_id(id.as_bytes())),
         tags: usage_report::tag_filters(query.tag.as_deref(), query.site.as_deref())?,
         cause: query.cause.as_deref().map(cause).transpose()?,
         model: query.model,

@@ -26,7 +26,7 @@ pub struct CacheFacts {
     pub prompt: Option<PromptDigests>,
     /// A hash of the model, which is the same at all providers.
     pub model: u16,
-    /// A hash of the provider, its endpoint and its credential.
+    /// A hash of the provider, its endpoint and its credential, and of the key that selects a cache there.
     pub account: u16,
     /// For how long the provider keeps the prompt; 0 if this request has not changed that.
     pub lifetime_minutes: u16,

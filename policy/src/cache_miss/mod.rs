@@ -68,6 +68,7 @@ impl MissCause {
 /// One request of a session.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Turn<'a> {
+    pub session: &'a str,
     /// The subagent and the end user that have sent it.
     pub sender: [Option<&'a str>; 2],
     pub started_at: Timestamp,
@@ -95,6 +96,7 @@ pub struct Verdict {
     pub miss: Option<CacheMiss>,
     /// False if turns before the given ones could change the verdict.
     pub is_final: bool,
+    pub has_predecessor: bool,
 }
 
 /// How much of an earlier turn's conversation a turn repeats, from least to most.
@@ -116,7 +118,7 @@ struct Cached {
     lifetime_minutes: u16,
 }
 
-/// Returns a verdict for each of the turns of one session, which are sorted by their start. A predecessor is at
+/// Returns a verdict for each of the turns of one key, which are sorted by their start. A predecessor is at
 /// most `reach` turns away.
 #[must_use]
 pub fn judge_turns(turns: &[Turn<'_>], reach: usize) -> Vec<Verdict> {
@@ -139,6 +141,7 @@ pub fn judge_turns(turns: &[Turn<'_>], reach: usize) -> Vec<Verdict> {
         let is_unseen = found.is_some() && turn.facts.prompt.is_none();
         Verdict {
             miss,
+            has_predecessor: found.is_some(),
             is_final: is_whole || is_unseen || !turn.may_have_missed(),
         }
     };
@@ -194,6 +197,12 @@ impl Turn<'_> {
     }
 
     fn overlap(&self, earlier: &Turn<'_>) -> Option<Overlap> {
+        if self.session != earlier.session {
+            // A fork may get a session of its own. A mere repetition, as in an evaluation, is no fork.
+            let (own, its) = self.prompts(earlier)?;
+            let is_fork = (own.previous_head, own.previous_tail) == (its.head, its.tail);
+            return is_fork.then_some(Overlap::Whole);
+        }
         // Side calls have the sender of the conversation, but none of its tools.
         let tools = self.facts.prompt.zip(earlier.facts.prompt);
         let is_same_agent = self.sender == earlier.sender
@@ -209,6 +218,10 @@ impl Turn<'_> {
             // All first turns have the same empty head.
             if [own.previous_head, own.head].contains(&its.head) && !earlier.is_first() {
                 return Some(Overlap::Branch);
+            }
+            // With other messages, no more of them, and other instructions, this is another conversation.
+            if own.messages <= its.messages && (own.tools, own.system) != (its.tools, its.system) {
+                return None;
             }
         }
         is_same_agent.then_some(Overlap::Sender)
@@ -240,7 +253,12 @@ impl Turn<'_> {
         };
         let tokens = shared.min(self.tokens).saturating_sub(self.read);
         let lifetime = Duration::from_secs(60 * u64::from(cached.lifetime_minutes));
-        let is_miss = self.may_have_missed() && tokens >= SHORTEST_CACHED_PROMPT;
+        // A conversation may have moved to a model that has no cache. Its price then has no discount.
+        let has_cache = self.facts.saving_per_thousand > 0
+            || self.read.max(self.written) > 0
+            || (self.facts.model, self.facts.account)
+                == (earlier.facts.model, earlier.facts.account);
+        let is_miss = self.may_have_missed() && has_cache && tokens >= SHORTEST_CACHED_PROMPT;
         is_miss.then(|| (self.cause(earlier, lifetime, overlap), tokens))
     }
 

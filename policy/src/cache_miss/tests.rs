@@ -16,6 +16,7 @@ fn turn(number: u16) -> Turn<'static> {
     };
     let read = 10_000 * u64::from(number);
     Turn {
+        session: "task",
         sender: [None; 2],
         started_at: Timestamp(read),
         tokens: read + 10_000,
@@ -183,6 +184,42 @@ fn a_verdict_is_open_only_without_the_predecessor() {
     let verdicts = judge_turns(&[turn(1), turn(2), turn(4), turn(0)], 100);
     let is_final = Vec::from_iter(verdicts.iter().map(|it| it.is_final));
     assert_eq!(is_final, [false, true, false, true]);
+}
+
+#[test]
+fn only_a_fork_continues_a_turn_of_another_session() {
+    let elsewhere = |turn| with(turn, |it| (it.session, it.facts.account) = ("fork", 1));
+    assert_eq!(
+        misses(&[turn(1), elsewhere(lost(2))]),
+        [("account", 20_000)]
+    );
+    assert_eq!(misses(&[turn(1), elsewhere(lost(1))]), []);
+    assert_eq!(misses(&[turn(1), elsewhere(lost(5))]), []);
+}
+
+#[test]
+fn an_unrelated_conversation_of_the_session_is_no_miss() {
+    let shortened = with(lost(1), |it| {
+        (prompt(it).head, prompt(it).previous_head) = (98, 99)
+    });
+    assert_eq!(misses(&[turn(2), shortened]), [("history", 20_000)]);
+    assert_eq!(
+        misses(&[turn(2), with(shortened, |it| prompt(it).system = 1)]),
+        []
+    );
+}
+
+#[test]
+fn a_model_without_a_cache_has_no_misses() {
+    let free = with(lost(2), |it| {
+        (
+            it.facts.saving_per_thousand,
+            it.written,
+            it.facts.reports_writes,
+        ) = (0, 0, false)
+    });
+    assert_eq!(misses(&[turn(1), free]), [("provider", 20_000)]);
+    assert_eq!(misses(&[turn(1), with(free, |it| it.facts.model = 1)]), []);
 }
 
 proptest! {

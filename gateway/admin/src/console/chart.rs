@@ -155,7 +155,7 @@ pub(super) fn cost(title: &str, report: &Report, axis: &TimeAxis<'_>) -> Markup 
         match (name, grouped_by.strip_prefix("tag:")) {
             (None, _) => series,
             // The list of requests has no filters for these groups.
-            _ if matches!(grouped_by, "session" | "agent" | "cache_miss") => series,
+            _ if matches!(grouped_by, "agent" | "cache_miss") => series,
             (Some(value), Some(tag)) => series.with_filter("tag", &format!("{tag}={value}")),
             (Some(value), None) => series.with_filter(grouped_by, value),
         }

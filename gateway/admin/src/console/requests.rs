@@ -18,7 +18,7 @@ use super::widgets::{badge, empty, facts, filter, link, or_problems, select, tab
 use crate::client::url;
 use crate::display::{self, count, duration, money};
 
-const FILTERS: [&str; 14] = [
+const FILTERS: [&str; 15] = [
     "id",
     "outcome",
     "key",
@@ -29,6 +29,7 @@ const FILTERS: [&str; 14] = [
     "customer",
     "tag",
     "site",
+    "session",
     "cause",
     "min_duration_ms",
     "min_attempts",
@@ -75,7 +76,7 @@ pub(super) async fn list(api: Api) -> Result<Response, ApiRefusal> {
             (range.fields(&api))
             @for name in ["key", "team", "user", "model", "provider"] { (filter(&api, &title(name), name, "text")) }
             @if super::sites::is_filterable(&api) { (filter(&api, "Site", "site", "text")) }
-            @for name in ["customer", "tag"] { @if !api.parameter(name).is_empty() { (filter(&api, &title(name), name, "text")) } }
+            @for name in ["customer", "tag", "session"] { @if !api.parameter(name).is_empty() { (filter(&api, &title(name), name, "text")) } }
             (filter(&api, "Slower than (ms)", "min_duration_ms", "number"))
             (filter(&api, "Attempts (at least)", "min_attempts", "number"))
             label { "Order" (select("order", api.parameter("order"), ORDERS)) }

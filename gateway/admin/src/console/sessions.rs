@@ -68,6 +68,26 @@ async fn results(api: &Api, range: &TimeRange) -> Result<Markup, ApiRefusal> {
             row.totals.cost_nano_usd,
         )
     });
+    let kept = [&FILTERS[..], &time_range::PARAMETERS].concat();
+    Ok(html! {
+        (usage::coverage(&sessions.coverage))
+        p {
+            span #range { (time_range::describe(api, &misses.from, &misses.to)) } ": sessions cost "
+            strong { (money(sessions.total.cost_nano_usd)) } ", of which cache misses cost " (money(misses.total.cost_nano_usd)) ". "
+            @for group in ["team", "person", "model"] {
+                @let groups = format!("{group},cache_miss");
+                a href=(api.url_with("/usage", &kept, &[("group_by", &groups), ("from", &misses.from), ("to", &misses.to)])) { "Misses by " (group) } " "
+            }
+        }
+        (cause_table(causes))
+        (session_table(api, &sessions))
+        @if sessions.data.is_empty() {
+            (empty(html! { "There was no session. Coding agents name theirs, and other clients can send the header " code { "x-tyr-session" } "." }))
+        }
+    })
+}
+
+fn session_table(api: &Api, sessions: &SessionList) -> Markup {
     let rows = sessions.data.iter().map(|it| {
         row![
             linked(api, &it.id, &it.key),
@@ -90,23 +110,22 @@ async fn results(api: &Api, range: &TimeRange) -> Result<Markup, ApiRefusal> {
         "#Cost",
         "#Cost of misses",
     ];
-    let kept = [&FILTERS[..], &time_range::PARAMETERS].concat();
-    Ok(html! {
-        (usage::coverage(&sessions.coverage))
-        p {
-            span #range { (time_range::describe(api, &misses.from, &misses.to)) } ": sessions cost "
-            strong { (money(sessions.total.cost_nano_usd)) } ", of which cache misses cost " (money(misses.total.cost_nano_usd)) ". "
-            @for group in ["team", "person", "model"] {
-                @let groups = format!("{group},cache_miss");
-                a href=(api.url_with("/usage", &kept, &[("group_by", &groups), ("from", &misses.from), ("to", &misses.to)])) { "Misses by " (group) } " "
-            }
-        }
-        (cause_table(causes))
-        (table(if sessions.has_more { "The sessions with the highest cost" } else { "Highest cost first" }, &columns, rows))
-        @if sessions.data.is_empty() {
-            (empty(html! { "There was no session. Coding agents name theirs, and other clients can send the header " code { "x-tyr-session" } "." }))
-        }
-    })
+    let caption = if sessions.has_more {
+        "The sessions with the highest cost"
+    } else {
+        "Highest cost first"
+    };
+    table(caption, &columns, rows)
+}
+
+/// Lists the sessions of several keys that have the same id.
+async fn choose_key(api: &Api) -> Result<Page, ApiRefusal> {
+    let all_time = [("session", api.parameter("id")), ("from", "1970-01-01")];
+    let sessions = api.get(&api.url_with("/sessions", &[], &all_time)).await?;
+    Ok(api.page(
+        "Several keys have a session with this id",
+        session_table(api, &sessions),
+    ))
 }
 
 fn owner(api: &Api, session: &SessionView) -> Markup {
@@ -131,9 +150,13 @@ fn cause_table<'a>(causes: impl Iterator<Item = (&'a str, u64, u64)>) -> Markup 
 
 pub(super) async fn show(api: Api) -> Result<Page, ApiRefusal> {
     let path = format!("/sessions/{}", percent_encoded(api.parameter("id")));
-    let details: SessionDetails = api
+    let details: SessionDetails = match api
         .get(&api.url_with(&path, &["key", "after"], &[("limit", TURNS_MAX)]))
-        .await?;
+        .await
+    {
+        Err(refusal) if refusal.status == StatusCode::CONFLICT => return choose_key(&api).await,
+        details => details?,
+    };
     let session = &details.session;
     let time = |time: &Option<String>| local_time_of(&api, time.as_deref().unwrap_or_default());
     let causes = session
@@ -227,7 +250,7 @@ fn turns(api: &Api, turns: &[SessionTurn]) -> Markup {
         row![
             html! { a href=(requests::page_url(record)) { (local_time(api, record.started_at)) } },
             record.agent.as_deref().unwrap_or("main"),
-            html! { (record.model_served.as_ref().unwrap_or(&record.model_requested)) br; small { (display::account(record)) } },
+            html! { (display::model(record)) br; small { (display::account(record)) } },
             count(record.usage.prompt()),
             count(record.usage.cache_read),
             money(record.cost.0),

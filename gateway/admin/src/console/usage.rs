@@ -30,7 +30,7 @@ const GROUPS: [&str; 8] = [
     "requested_model",
     "provider",
 ];
-const FILTERS: [&str; 10] = [
+const FILTERS: [&str; 11] = [
     "team",
     "customer",
     "person",
@@ -41,6 +41,7 @@ const FILTERS: [&str; 10] = [
     "provider",
     "tag",
     "site",
+    "session",
 ];
 const PERIODS: [(&str, &str); 4] = [
     ("", "One sum"),
@@ -221,7 +222,7 @@ fn form(api: &Api, range: &TimeRange, groups: &[String]) -> Markup {
         form.card {
             div.filters {
                 (range.fields(api))
-                @for name in GROUPS {
+                @for name in GROUPS.into_iter().chain(["session"]) {
                     @if matches!(name, "team" | "key") || !api.parameter(name).is_empty() { (filter(api, &format!("Only {}", name.replace('_', " ")), name, "text")) }
                 }
                 @if super::sites::is_filterable(api) { (filter(api, "Only site", "site", "text")) }

@@ -46,7 +46,7 @@ pub(crate) struct ApiRoute {
     serve: MethodRouter<AdminContext>,
 }
 
-const REQUEST_FILTERS: [&Parameter; 18] = [
+const REQUEST_FILTERS: [&Parameter; 19] = [
     &LIMIT,
     &AFTER,
     &REQUEST_ID,
@@ -61,6 +61,7 @@ const REQUEST_FILTERS: [&Parameter; 18] = [
     &ONLY_PROVIDER,
     &ONLY_TAG,
     &ONLY_SITE,
+    &ONLY_SESSION,
     &CAUSE,
     &MIN_DURATION,
     &MIN_ATTEMPTS,
@@ -499,7 +500,13 @@ fn session_routes() -> impl IntoIterator<Item = ApiRoute> {
                 &ONLY_TEAM,
                 &ONLY_CUSTOMER,
             ])
-            .with_parameters(&[&ONLY_PERSON, &ONLY_USER, &ONLY_MODEL, &ONLY_SITE])
+            .with_parameters(&[
+                &ONLY_PERSON,
+                &ONLY_USER,
+                &ONLY_MODEL,
+                &ONLY_SITE,
+                &ONLY_SESSION,
+            ])
             .with_response(200, schema_of::<agent_sessions::SessionList>)
             .with_errors(&[400, 503]),
         ApiRoute::new(Method::GET, "/sessions/{id}", agent_sessions::show)

@@ -175,11 +175,7 @@ fn turn(turn: &SessionTurn) -> [String; 9] {
     [
         display::time(&record.started_at.to_rfc3339()),
         record.agent.as_deref().unwrap_or("main").to_owned(),
-        record
-            .model_served
-            .as_ref()
-            .unwrap_or(&record.model_requested)
-            .clone(),
+        display::model(record),
         display::account(record),
         count(record.usage.prompt()),
         count(record.usage.cache_read),

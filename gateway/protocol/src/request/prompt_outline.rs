@@ -23,6 +23,8 @@ pub struct PromptOutline {
     pub previous_tail: u64,
     /// The hash of the messages before the model's first response.
     pub task: u64,
+    /// The hash of `prompt_cache_key`; 0 without one.
+    pub cache_key: u64,
     pub head_messages: usize,
     pub messages: usize,
     pub has_tools: bool,
@@ -63,6 +65,7 @@ impl<'a> OutlineBuilder<'a> {
                 tools: join(tools, parts.tool_settings),
                 system: parts.system_settings,
                 has_tools: parts.tools.is_some_and(|it| it.items().next().is_some()),
+                cache_key: parts.cache_key.map_or(0, |it| hash(it.get().as_bytes())),
                 lifetime_minutes: parts.lifetime.and_then(minutes),
                 ..PromptOutline::default()
             },

@@ -18,6 +18,8 @@ pub(super) struct PromptParts<'a> {
     messages: Option<RawJson<'a>>,
     /// For how long the provider should cache the prompt.
     pub(super) lifetime: Option<RawJson<'a>>,
+    /// Selects one of the provider's caches.
+    pub(super) cache_key: Option<RawJson<'a>>,
     /// Hashes of the settings that providers write into the prompt, beside the tools or the system prompt.
     pub(super) tool_settings: u64,
     pub(super) system_settings: u64,
@@ -34,6 +36,7 @@ impl<'a> PromptParts<'a> {
                 }
                 Ok("prompt") => &mut parts.prompt,
                 Ok("messages" | "contents" | "input") => &mut parts.messages,
+                Ok("prompt_cache_key") => &mut parts.cache_key,
                 Ok("prompt_cache_retention") => &mut parts.lifetime,
                 Ok("prompt_cache_options") => {
                     parts.lifetime = value.field("ttl").or(parts.lifetime);

@@ -30,9 +30,7 @@ impl AgentSession {
         }
         let id = coding_agent::session_id(|name| headers.get(name).filter(|it| !it.is_empty()));
         let id = id.map(|id| bounded_id(id.as_bytes()));
-        let mut key = Hmac::new_from_slice(SentKey::new(headers).bytes()?).ok()?;
-        // The same prompt has other digests in another session.
-        key.update(id.as_deref().unwrap_or_default().as_bytes());
+        let key = Hmac::new_from_slice(SentKey::new(headers).bytes()?).ok()?;
         let agent = coding_agent::agent_id(headers).map(|id| bounded_id(id.as_bytes()));
         Some(Self { id, agent, key })
     }

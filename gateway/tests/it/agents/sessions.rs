@@ -228,6 +228,22 @@ fn a_failover_is_a_miss_of_the_account() {
 }
 
 #[test]
+fn another_cache_key_is_another_account() {
+    let provider = Provider::start();
+    let node = Node::start(&provider.conf(""));
+    let texts = ["a", "b", "c", "d", "UNCACHED"];
+    for (messages, cache_key) in [(1, "first"), (3, "first"), (5, "second")] {
+        let body = json!({"model": "gpt", "instructions": words(5_000), "input": turns(&texts[..messages]),
+            "prompt_cache_key": cache_key});
+        served(node.ask(&Ask::post("/v1/responses", &body).header("x-tyr-session", "task")));
+    }
+    assert_eq!(
+        session(&node, "task", 3)["session"]["cache_misses"][0]["cause"],
+        "account"
+    );
+}
+
+#[test]
 fn records_name_the_session_and_the_subagent_of_each_client() {
     let provider = Provider::start();
     let node = Node::start(&provider.conf(""));
@@ -310,7 +326,7 @@ fn records_name_the_session_and_the_subagent_of_each_client() {
 }
 
 #[test]
-fn digests_depend_on_the_key_and_the_session_and_stay_in_the_database() {
+fn digests_depend_on_the_key_and_stay_in_the_database() {
     let (provider, exported) = (Provider::start(), Exported::new());
     let node = Node::start(&exported.under(provider.conf("")));
     let ids = [(KEY, "a"), (KEY, "a"), (KEY, "b"), (OTHER_KEY, "a")].map(|(key, id)| {
@@ -330,7 +346,7 @@ fn digests_depend_on_the_key_and_the_session_and_stay_in_the_database() {
         [],
         |row| row.get(0),
     );
-    assert_eq!(distinct, Ok(3));
+    assert_eq!(distinct, Ok(2));
     let one = format!("/api/usage/{}", ids[0]);
     let shown = ["/api/usage", &one, "/api/sessions/a?key=demo"].map(|path| node.shown(path));
     for text in shown
@@ -347,6 +363,17 @@ fn digests_depend_on_the_key_and_the_session_and_stay_in_the_database() {
     assert_eq!(ambiguous.status(), 409);
     assert_contains(&ambiguous.text(), &["'demo'", "'other'"]);
     assert_eq!(node.admin("GET", "/api/sessions/c").status(), 404);
+    assert_contains(
+        &node.admin("GET", "/sessions/one?id=a").text(),
+        &["key=demo", "key=other"],
+    );
+    assert_eq!(
+        node.shown("/api/requests?session=b")["data"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
 }
 
 pub fn an_erasure_takes_the_ids_of_sessions_and_keeps_their_totals(store: &dyn Store) {

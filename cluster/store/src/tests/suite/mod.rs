@@ -76,6 +76,7 @@ macro_rules! store_suite {
                 a_session_is_the_same_in_any_order_of_arrival,
                 two_nodes_add_each_record_once,
                 a_predecessor_is_found_behind_the_turns_of_subagents,
+                a_fork_finds_its_parent_among_the_sessions_of_its_key,
                 a_provider_has_misses_only_once_it_has_reported_a_cache,
                 retention_removes_sessions_and_reports_say_so;
             summary:

@@ -161,6 +161,28 @@ pub(crate) fn a_predecessor_is_found_behind_the_turns_of_subagents(stores: Facto
     assert_eq!(misses(&**store), [("idle".to_owned(), 1, 20_000)]);
 }
 
+pub(crate) fn a_fork_finds_its_parent_among_the_sessions_of_its_key(stores: Factory<'_>) {
+    let [store, _] = &stores();
+    let Some(_) = store.sql() else { return };
+    add(&**store, &[turn(None, 0, 0, true), turn(None, 1, 1, true)]);
+    let fork = |second: u64, key: &str| UsageRecord {
+        session: Some(format!("fork {second}")),
+        key: key.to_owned(),
+        ..turn(None, 2, second, false)
+    };
+    add(
+        &**store,
+        &[fork(2, "demo"), fork(3, "other"), fork(900, "demo")],
+    );
+    assert_eq!(
+        misses(&**store),
+        [
+            ("idle".to_owned(), 1, 20_000),
+            ("provider".to_owned(), 1, 20_000)
+        ]
+    );
+}
+
 pub(crate) fn a_provider_has_misses_only_once_it_has_reported_a_cache(stores: Factory<'_>) {
     let [store, _] = &stores();
     let Some(_) = store.sql() else { return };

@@ -45,12 +45,16 @@ impl RequestAccount {
         let has_several_calls = self.meter.as_ref().is_some_and(Meter::has_several_calls);
         let is_one_prompt = !has_several_calls && !usage.has_tool_fees();
         let account = [&*served.provider, "/", &served.credential];
+        // Providers that cache only what is marked ignore `prompt_cache_key`.
+        let cache_key = outline
+            .filter(|_| !reports_writes)
+            .map_or(0, |it| it.cache_key);
         Some(facts_to_text(&CacheFacts {
             prompt: outline
                 .filter(|_| !is_at_provider)
                 .map(|it| session.digests(it)),
             model: hash_of([&*served.model().base_model]) as u16,
-            account: (hash_of(account) ^ served.endpoint) as u16,
+            account: (hash_of(account) ^ served.endpoint ^ cache_key) as u16,
             lifetime_minutes,
             saving_per_thousand: self.saving_per_thousand(served, usage),
             is_reported: is_one_prompt && (basis == Basis::Reported || self.is_prompt_reported),
