@@ -30,7 +30,8 @@ fn start(store: &dyn Store) -> (Upstream, Exported, Node) {
 pub fn send(node: &Node, user: &str, count: usize) -> Vec<String> {
     let ask = Ask::post(CHAT, &chat("gpt-4o-mini", 5))
         .bearer(KEY)
-        .header("x-tyr-user", user);
+        .header("x-tyr-user", user)
+        .header("x-tyr-session", user);
     Vec::from_iter((0..count).map(|_| {
         let response = node.ask(&ask);
         assert_eq!(response.status(), 200, "{}", response.text());

@@ -87,6 +87,7 @@ const ROUTES: &[(&str, &str, May)] = &[
     ("GET", "/api/openapi.json", READ),
     ("GET", "/api/usage", READ),
     ("GET", "/api/usage/summary", READ),
+    ("GET", "/api/sessions", READ),
     ("GET", "/api/audit", READ),
     ("POST", "/api/reload", CHANGE),
     ("POST", "/api/explain", READ),

@@ -230,7 +230,13 @@ def test_a_warehouse_gets_each_record_once(setup, engine, monkeypatch):
 
     records = setup.call(setup.admin, "/api/usage?from=3d")["data"]
     expected = sorted(
-        [it["request_id"], it["user"], it["tags"]["owner"], it["session"], it["cost_nano_usd"]]
+        [
+            it["request_id"],
+            it["user"],
+            it["tags"]["owner"],
+            it["session"],
+            it["cost_nano_usd"],
+        ]
         for it in records
     )
     assert [row[1] for row in expected].count("zoe") == 1

@@ -244,6 +244,40 @@ fn another_cache_key_is_another_account() {
 }
 
 #[test]
+fn a_lead_sees_only_the_turns_from_while_the_key_was_in_the_team() {
+    let provider = Provider::start();
+    let node = Node::start(&provider.conf(""));
+    for team in ["web", "payroll"] {
+        node.made("teams", &json!({"name": team}));
+    }
+    let key = |team| json!({"name": "moved", "team": team, "providers": [{"name": "anthropic"}]});
+    let secret = node.made_key(&key("payroll"));
+    served(node.ask(&claude_code(&["a"]).bearer(&secret)));
+    assert_eq!(
+        node.call("PUT", "/api/virtual-keys/moved", &key("web"))
+            .status(),
+        200
+    );
+    served(node.ask(&claude_code(&["a", "b", "c"]).bearer(&secret)));
+    session(&node, "session", 2);
+    let permissions = json!([{"resource": "usage", "operations": ["read"]}]);
+    node.made(
+        "roles",
+        &json!({"name": "lead", "teams": ["web"], "permissions": permissions}),
+    );
+    let token = node.made("admin-tokens", &json!({"name": "lead", "role": "lead"}));
+    let shown = node.call_as(
+        token["value"].as_str().unwrap(),
+        "GET",
+        "/api/sessions/session",
+        &Value::Null,
+    );
+    assert_eq!(shown.json()["session"]["requests"], 1);
+    assert_eq!(shown.json()["data"].as_array().unwrap().len(), 1);
+    assert!(!shown.text().contains("payroll"));
+}
+
+#[test]
 fn records_name_the_session_and_the_subagent_of_each_client() {
     let provider = Provider::start();
     let node = Node::start(&provider.conf(""));

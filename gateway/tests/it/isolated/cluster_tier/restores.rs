@@ -113,6 +113,7 @@ fn a_record_that_is_sent_again_keeps_its_erasure() {
     });
     let user = database.rows("SELECT user_name FROM usage_record");
     assert!(user.starts_with("erased-"), "{user}");
+    assert_eq!(database.rows("SELECT session FROM usage_record"), user);
 }
 
 #[test]
