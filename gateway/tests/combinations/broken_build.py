@@ -74,6 +74,12 @@ DEFECTS = {
         "let mut left = duration_ms;",
         "return Vec::new();",
     ),
+    "session": Defect(
+        "unary",
+        "settlement/guard.rs",
+        "let Some(session) = &self.origin.session else {",
+        "return (None, None);",
+    ),
     "feature_applied": Defect(
         "cache", "content/cache.rs", "self.services.cache.entries.insert(", "return;"
     ),
