@@ -3,10 +3,10 @@
 //! Later changes of entities are read from the replaced database and from the last-good file, so
 //! either may be lost. Pending revocations and usage files stay in `data_dir` for the next start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cluster_core::entity::{Change, Entity, EntityWrite};
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
 use cluster_store::audit::AuditKey;
 use cluster_store::{ContentStore, RestoreSummary, SqliteRestore, StoreError};
 
@@ -24,6 +24,8 @@ pub struct Restore<'a> {
     /// The audit row of the restore.
     pub change: Change,
     pub audit_key: AuditKey,
+    /// Returns true for the kinds of entities that an edge site receives from its hub.
+    pub is_from_hub: fn(&str) -> bool,
 }
 
 impl Restore<'_> {
@@ -41,18 +43,25 @@ impl Restore<'_> {
         let restored = latest(restore.restored_entities()?);
         let last_good = self.last_good()?;
         let pending = last_good.as_ref().map_or(0, |file| file.pending.len());
+        let replaced = restore.replaced_entities();
+        let at_site = restore.is_of_site().then(|| replaced.clone());
         // The last-good file is listed last so that it wins a tie against the database, because its
         // lines have checksums.
         let sources = [
-            restore.replaced_entities(),
+            replaced,
             last_good.map(|file| file.entities.into_values().collect()),
         ];
         let has_source = sources.iter().any(Option::is_some);
-        let writes = kept_writes(
+        let mut writes = kept_writes(
             &restored,
             latest(sources.into_iter().flatten().flatten()),
             keep,
         );
+        // Without a readable database, `finish` refuses to restore a site.
+        if let Some(present) = at_site.flatten() {
+            writes.retain(|write| !(self.is_from_hub)(&write.kind));
+            writes.extend(self.bundle_writes(&restored, &latest(present)));
+        }
         let mut summary = restore.finish(&writes, &self.change, &self.audit_key)?;
         summary.kept_changes = has_source.then_some(writes.len() + pending);
         let erasures = writes
@@ -65,6 +74,24 @@ impl Restore<'_> {
             tracing::warn!(%error, "cannot repeat the erasures made after the backup: run them again");
         }
         Ok(summary)
+    }
+
+    /// Returns the writes that give a site's backup the `present` bundle. The hub owns these entities, so a
+    /// restore undoes none of their changes. Their times do not count, because a site's clock may be wrong.
+    fn bundle_writes(&self, restored: &Entities, present: &Entities) -> Vec<EntityWrite> {
+        let ids = BTreeSet::from_iter(restored.keys().chain(present.keys()));
+        let of_hub = ids.into_iter().filter(|(kind, _)| (self.is_from_hub)(kind));
+        let changed = of_hub.filter_map(|id @ (kind, name)| {
+            let [earlier, body] = [restored, present].map(|all| all.get(id)?.body.as_ref());
+            (earlier != body).then(|| EntityWrite {
+                kind: kind.clone(),
+                name: name.clone(),
+                expect: Expect::Any,
+                body: body.map(ToString::to_string),
+                changed_at: None,
+            })
+        });
+        changed.collect()
     }
 
     /// Repeats the erasures that were made after the backup, and removes them from `undone`, the list of

@@ -55,7 +55,7 @@ mod write;
 use std::fmt;
 use std::sync::Arc;
 
-pub use bundle::SiteExporter;
+pub use bundle::{SiteExporter, is_from_hub};
 use gateway_config::index::StoredEntity;
 pub use gateway_config::index::{EntityKind, Holdings, Lockout};
 use gateway_config::problem::{Cause, Problem};

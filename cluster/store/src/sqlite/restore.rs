@@ -102,6 +102,11 @@ impl SqliteRestore {
         entities::since(&self.restored, 0, u32::MAX).map_err(failed("read the backup"))
     }
 
+    /// Returns true if the backup is that of an edge site.
+    pub fn is_of_site(&self) -> bool {
+        has_rows(&self.restored, "site_state")
+    }
+
     /// Returns the entities of the replaced database, if they are readable.
     pub fn replaced_entities(&self) -> Option<Vec<Entity>> {
         entities::since(self.replaced.as_ref()?, 0, u32::MAX).ok()

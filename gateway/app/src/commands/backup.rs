@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use cluster::{Change, Restore, StoreConfig};
 use cluster_store::{RestoreSummary, back_up_sqlite};
 use gateway_config::Environment;
-use gateway_entities::{audit_key, kept_after_restore};
+use gateway_entities::{audit_key, is_from_hub, kept_after_restore};
 use gateway_net::clock::SystemClock;
 use policy::Clock;
 
@@ -75,6 +75,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<String, CommandError> {
             after: None,
         },
         audit_key: audit_key(&ring),
+        is_from_hub,
     };
     let summary = restore
         .run(|earlier, later| kept_after_restore(earlier, later, arguments.undelete))

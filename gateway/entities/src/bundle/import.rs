@@ -337,6 +337,11 @@ impl SiteConfig for EntityService {
     }
 }
 
+/// Returns true if a site stores its bundle in records of this kind.
+pub fn is_from_hub(store_word: &str) -> bool {
+    hub_kind(store_word).is_some() || store_word == RecordKind::BundleRevision.store_word()
+}
+
 fn hub_kind(store_word: &str) -> Option<RecordKind> {
     HUB_KINDS
         .into_iter()

@@ -16,6 +16,7 @@ mod status;
 mod validation;
 
 pub use export::SiteExporter;
+pub use import::is_from_hub;
 
 /// The names of the two `HubSettings` records of a bundle: general settings and prices.
 const GENERAL_SETTINGS: &str = "general";
