@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use cluster_core::site::CLAIMS_MAX;
 use cluster_store::{StoreError, UsageRecord, traffic};
-use policy::KeyHash;
+use policy::{CounterId, KeyHash};
 use proto::site as wire;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,9 +15,9 @@ use tonic::{Request, Response, Status};
 use super::listener::Peer;
 use super::{Hub, Report, SiteScope, TokenCalls, marks, records, session};
 use crate::Origin;
-use crate::site::{RECORDS_MAX, UNKNOWN_TOKEN};
+use crate::site::{QUERIED_COUNTERS_MAX, RECORDS_MAX, UNKNOWN_TOKEN};
 
-/// The maximum number of concurrent calls with one token. A site makes three, but the calls of a
+/// The maximum number of concurrent calls with one token. A site makes up to seven, but the calls of a
 /// broken connection linger.
 const CALLS_MAX: usize = 16;
 const VERSION_BYTES: usize = 32;
@@ -299,5 +299,29 @@ impl wire::hub_server::Hub for HubService {
             Ok(response)
         });
         response.await.map(Response::new)
+    }
+
+    async fn query(
+        &self,
+        request: Request<wire::QueryRequest>,
+    ) -> Result<Response<wire::QueryResponse>, Status> {
+        let (caller, mut request) = split(request)?;
+        if request.counters.len() > QUERIED_COUNTERS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "more than {QUERIED_COUNTERS_MAX} counters"
+            )));
+        }
+        let usage = self.0.with_store(caller, move |hub, site| {
+            let (origin, policy) = (site.origin(request.installation), hub.source.policy());
+            request.counters.retain(|counter| {
+                let id = counter.parse::<CounterId>();
+                id.is_ok_and(|id| site.covers(&policy, id.scope, &id.entity))
+            });
+            hub.postgres()
+                .and_then(|store| store.usage_of_others(origin, &request.counters, hub.now()))
+                .map_err(unavailable)
+        });
+        let usage = usage.await?;
+        Ok(Response::new(wire::QueryResponse { usage }))
     }
 }

@@ -72,6 +72,9 @@ impl FleetUsage {
             if id.unit == Unit::Usd && own > 0 && epoch == id.epoch(now) {
                 counter.raise(epoch, own);
             }
+            if writer.is_some() {
+                counter.record_fleet_usage(now);
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use http::Uri;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::client::{HubAccess, HubClient};
 use super::connector::{Connector, HubConnection};
@@ -81,6 +81,22 @@ impl HubCalls {
             client.report(request).await
         })
         .await
+    }
+
+    /// Returns `None` if the call has failed. The site works without this call, so its result does not
+    /// change the state of the link.
+    pub(super) async fn query(&self, request: wire::QueryRequest) -> Option<Vec<wire::Usage>> {
+        let connection = self.connection().await.ok()?;
+        match connection.client.clone().query(request).await {
+            Ok(response) => Some(response.into_inner().usage),
+            // A hub of version 0.6 has no such call, and sends the usage only with its other messages.
+            Err(status) if status.code() == Code::Unimplemented => Some(Vec::new()),
+            Err(status) => {
+                tracing::debug!(%status, "cannot read the usage of the fleet");
+                connection.on_failure(&status);
+                None
+            }
+        }
     }
 
     async fn call<T, F>(&self, kind: CallKind, send: impl FnOnce(HubClient) -> F) -> Option<T>

@@ -15,6 +15,7 @@ use tokio::time::sleep_until;
 
 use super::fleet_usage::FleetUsage;
 use super::state_writer::StateWriter;
+use super::usage_queries::UsageQueries;
 use super::{Context, wire};
 use crate::driver::Waker;
 use crate::log_throttle::LogThrottle;
@@ -97,9 +98,11 @@ impl LeaseDriver {
         &mut self,
         mut requests: mpsc::Receiver<(LeaseInput, Option<Waker>)>,
         mut events: mpsc::Receiver<LinkEvent>,
+        mut queries: UsageQueries,
     ) {
         let (mut ticks, mut batch) = (every(TICK), Vec::new());
         loop {
+            queries.follow_link();
             self.step(&mut batch);
             let has_time = self.has_hub_time || self.started.elapsed() >= HUB_TIME_WAIT;
             let deadline = self.leases.next_deadline();
@@ -109,6 +112,10 @@ impl LeaseDriver {
                 _ = requests.recv_many(&mut batch, REQUEST_QUEUE), if has_time => {}
                 Some(event) = events.recv() => self.on_event(event),
                 Some(response) = self.call.join_next() => self.on_response(response.ok().flatten()),
+                mut result = queries.next() => {
+                    self.on_event(LinkEvent::Usage(std::mem::take(&mut result.usage)));
+                    queries.finish(result);
+                }
                 _ = ticks.tick() => self.publish_state(),
                 // Wake at the exact deadline: by the next tick, a waiting request may have timed
                 // out without learning why.

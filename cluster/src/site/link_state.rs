@@ -64,6 +64,14 @@ impl LinkState {
         has_updates && !is_backing_off
     }
 
+    /// Returns true if a request should wait for the fleet's usage. Unlike a lease, that is optional, so
+    /// requests do not wait for a new stream.
+    pub(super) fn can_query(&self, now: Instant) -> bool {
+        self.works(CallKind::Watch)
+            && !self.is_down(CallKind::Lease, now)
+            && !self.is_down(CallKind::Report, now)
+    }
+
     pub(super) fn on_success(&mut self, kind: CallKind, now: Instant) {
         if kind == CallKind::Watch && !self.works(kind) {
             // After a gap, earlier results say nothing about the other calls.

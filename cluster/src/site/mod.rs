@@ -2,7 +2,8 @@
 //!
 //! It serves from its own store, so it works the same with and without the hub. `link` keeps that
 //! store in step with the hub, `reporter` sends its usage records, and `lease_driver` does the I/O of
-//! the leases. All three reach the hub through `hub_calls`.
+//! the leases. `usage_queries` fetches the fleet's usage of eventual limits before requests use them. All of
+//! them reach the hub through `hub_calls`.
 //!
 //! The site leases parts of its budgets in advance, and admits requests within these leases. This lets
 //! it enforce the budgets of the whole fleet while it is offline. `cluster_core::site` has the rules.
@@ -34,6 +35,7 @@ mod saved_state;
 mod state_writer;
 mod token;
 mod updates;
+mod usage_queries;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,6 +61,7 @@ use self::lease_driver::LeaseDriver;
 use self::link::Link;
 use self::saved_state::SavedState;
 use self::state_writer::StateWriter;
+use self::usage_queries::{UsageQueries, UsageWaiter};
 use crate::{LeaseClient, Node, Recorder, StartError, Worker};
 
 /// How often each side sends a heartbeat.
@@ -66,6 +69,8 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Most usage records and bytes of one call.
 pub(crate) const RECORDS_MAX: usize = 500;
 pub(crate) const REQUEST_BYTES: usize = 4 << 20;
+/// The most counters whose usage one call may ask for.
+pub(crate) const QUERIED_COUNTERS_MAX: usize = 512;
 /// Distinguishes the hub's own refusal from that of a proxy on the way.
 pub(crate) const UNKNOWN_TOKEN: &str = "the hub has no site with this token";
 /// How long a request waits for a lease.
@@ -106,6 +111,7 @@ pub struct Site {
     allowance_left: AtomicU64,
     unsent_records: AtomicU64,
     leases: LeaseClient,
+    usage_waiters: mpsc::Sender<UsageWaiter>,
     hub: HubCalls,
 }
 
@@ -200,6 +206,7 @@ impl Site {
             store: Arc::downgrade(&node.store),
             clock: clock.clone(),
         };
+        let (usage_waiters, waiting) = mpsc::channel(usage_queries::QUEUE);
         let site = Arc::new(Self {
             installation,
             contact: ArcSwap::from_pointee(contact),
@@ -208,6 +215,7 @@ impl Site {
             allowance_left: AtomicU64::new(0),
             unsent_records: AtomicU64::new(0),
             leases,
+            usage_waiters,
             hub: HubCalls::new(access),
         });
         let context = Arc::new(Context {
@@ -220,6 +228,7 @@ impl Site {
             installation,
         });
         let (events, received) = mpsc::channel(64);
+        let queries = UsageQueries::new(Arc::clone(&context), Arc::clone(&counters), waiting);
         let mut driver =
             LeaseDriver::new(Arc::clone(&context), counters, saved, fleet_usage, writer);
         let link = Link {
@@ -234,7 +243,7 @@ impl Site {
                 _ = stopped => {}
                 () = link.run() => {}
                 () = Arc::clone(&link.context).follow_config() => {}
-                () = driver.run(requests, received) => {}
+                () = driver.run(requests, received, queries) => {}
             }
             link.context.save_contact();
             driver.close();

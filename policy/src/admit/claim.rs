@@ -121,13 +121,16 @@ impl ClaimState {
         reserved: impl Iterator<Item = (&'a Limit, &'a Hold)> + Clone,
         now: Timestamp,
     ) -> Result<(), Rejection> {
-        let shared = reserved.filter(|(limit, hold)| hold.amount > 0 && is_claimed(limit, now));
+        let shared = reserved.filter(|(limit, hold)| {
+            hold.amount > 0 && (is_claimed(limit, now) || needs_fleet_usage(limit, now))
+        });
         let is_unconfirmed = |(limit, hold): &(&Limit, &Hold)| {
             let counter = limit.counter();
             let covers = |it: &ClaimNeed| it.counter == *counter.text() && it.most >= hold.amount;
             // Only the peers' replies show whether a request runs alone, and so keeps its `max_tokens`.
             let must_ask = || {
                 hold.allowance.is_some()
+                    || needs_fleet_usage(limit, now)
                     || !counter.is_within_own_part(hold.amount, limit.bound(now), now)
             };
             !self.is_unanswered && !self.confirmed.iter().any(covers) && must_ask()
@@ -183,6 +186,11 @@ impl ClaimState {
 /// Returns true if requests may need a claim to this limit. A shadow limit never makes a request wait.
 fn is_claimed(limit: &Limit, now: Timestamp) -> bool {
     !limit.shadow && limit.counter().claiming_nodes(limit.bound(now)) > 0
+}
+
+/// Returns true if an edge site must ask its hub about this limit. The hub's response confirms the claim.
+fn needs_fleet_usage(limit: &Limit, now: Timestamp) -> bool {
+    !limit.shadow && limit.counter().needs_fleet_usage(limit.bound(now), now)
 }
 
 impl Rejection {

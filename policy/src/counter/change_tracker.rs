@@ -42,6 +42,8 @@ pub(super) struct ChangeTracker {
     leases_suspended: Flag,
     /// True if strict rate limits need no lease.
     leases_only_budgets: bool,
+    /// True while an edge site can ask its hub for the fleet's usage.
+    asks_hub: Flag,
     pub(super) quota_part: QuotaPart,
     /// The number of nodes that may each admit a part of every limit without asking the others; 0 while no
     /// peer can confirm a claim for more.
@@ -137,6 +139,14 @@ impl ChangeTracker {
 
     pub(super) fn claiming_nodes(&self) -> u64 {
         self.claiming_nodes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_asks_hub(&self, asks: bool) {
+        self.asks_hub.store(asks, Ordering::Relaxed);
+    }
+
+    pub(super) fn asks_hub(&self) -> bool {
+        self.asks_hub.load(Ordering::Relaxed)
     }
 
     pub(super) fn suspend_leases(&self, suspended: bool) {

@@ -102,6 +102,12 @@ impl CounterId {
         length.is_some_and(|period| period.longest() >= LONG)
     }
 
+    /// Returns true if the window lasts an hour or longer.
+    pub(crate) fn lasts_an_hour(&self) -> bool {
+        let length = self.length();
+        length.is_some_and(|period| period.longest() >= Duration::from_secs(3_600))
+    }
+
     /// The virtual key that the limit belongs to, if any.
     #[must_use]
     pub fn virtual_key(&self) -> Option<&str> {

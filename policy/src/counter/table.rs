@@ -113,6 +113,14 @@ impl CounterTable {
         }
     }
 
+    /// Sets whether an edge site asks its hub before it admits a request on a counter whose fleet-wide usage
+    /// it has not heard lately.
+    pub fn require_fleet_usage(&self, is_required: bool) {
+        if let Some(tracker) = &self.tracker {
+            tracker.set_asks_hub(is_required);
+        }
+    }
+
     /// Sets the default quota, which is the most that this node may use of a limit during a partition, as the
     /// fraction `parts / of` of the limit. It applies to counters without a `NodeAllowance`. If `parts`
     /// equals `of`, the default, there are no quotas. It has no effect on a table that does not track

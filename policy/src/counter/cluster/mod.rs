@@ -7,6 +7,7 @@
 //! A quota belongs to this node alone: other nodes' usage does not reduce it, as long as the limit as a whole
 //! has room.
 
+mod fleet_usage;
 mod growth;
 mod lease;
 mod reach;
@@ -90,6 +91,8 @@ pub(super) struct ClusterState {
     growth: Growth,
     /// What this process may use of a strict limit.
     lease: ArcSwapOption<Lease>,
+    /// When an edge site last heard the fleet's usage from its hub, in milliseconds since 1970.
+    fleet_usage_at: AtomicU64,
     /// The largest observed overshoot.
     overshoot: AtomicU64,
     /// When the observed overshoot leaves the window, in milliseconds since 1970.
@@ -166,6 +169,7 @@ impl Default for ClusterState {
             trigger: AtomicU64::new(u64::MAX),
             growth: Growth::default(),
             lease: ArcSwapOption::empty(),
+            fleet_usage_at: AtomicU64::new(0),
             overshoot: AtomicU64::new(0),
             overshoot_until: AtomicU64::new(0),
         }

@@ -87,6 +87,10 @@ impl<'a> ClusterWait<'a> {
     }
 
     async fn wait_for_claim(&mut self, needs: Vec<ClaimNeed>) {
+        if let Some(site) = &self.services.site {
+            let outcome = site.query_usage(&needs, &mut self.claim_deadline).await;
+            return self.state.claims.record(needs, outcome);
+        }
         let Some(client) = &self.services.claims else {
             return self.state.claims.record(needs, ClaimOutcome::Unanswered);
         };

@@ -60,6 +60,13 @@ impl wire::hub_server::Hub for ScriptedHub {
         }
         Ok(Response::new(wire::ReportResponse::default()))
     }
+
+    async fn query(
+        &self,
+        _: Request<wire::QueryRequest>,
+    ) -> Result<Response<wire::QueryResponse>, Status> {
+        Err(Status::unimplemented("as in version 0.6"))
+    }
 }
 
 struct Trial {
