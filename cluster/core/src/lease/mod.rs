@@ -444,11 +444,12 @@ impl Leases {
         }
     }
 
-    /// Queues the leases that need renewal or are not stored yet, and removes the returned ones.
+    /// Queues the leases that need renewal, are too large or are not stored yet, and removes the returned ones.
     fn sweep(&mut self, now: Now) {
         let has_store = !self.router.store_is_away || self.router.relay.is_some();
         self.own.retain(|counter, lease| {
-            if lease.needs_renewal(now) || has_store && !lease.is_stored {
+            let is_due = lease.needs_renewal(now) || lease.is_oversized(now);
+            if is_due || has_store && !lease.is_stored {
                 self.due.insert(Arc::clone(counter));
             }
             let is_returned = lease.is_returned(now) && lease.in_use(now) == 0;

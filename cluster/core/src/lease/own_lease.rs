@@ -3,7 +3,8 @@
 //! A larger lease saves round trips, but a crash strands its unused part. So the spare amount is at most 2 %
 //! of a limit of requests, tokens or money, and the lease is refilled when half of the spare is used. For
 //! example, a busy node with a budget of $1,000 leases up to $15 beyond its needs, and refills when $7.50 are
-//! left. It returns the lease after 10 s without requests.
+//! left. The spare follows the recent use: it shrinks within seconds of a burst, and the lease is returned
+//! after 10 s without requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,9 @@ const SPARE_REQUESTS: u64 = 8;
 /// Until about this many requests have used a lease, its unused part is at most one reservation. So a node
 /// that fails after a few requests leaves little of the limit blocked.
 const SLOW_START_REQUESTS: u32 = 16;
+
+/// A lease is compared with its use only after this time, so that a short gap in the traffic keeps it.
+const REVIEW_AFTER: Duration = Duration::from_secs(2);
 
 /// A lease without requests for this long is returned.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
@@ -69,6 +73,8 @@ pub(super) struct OwnLease {
     pub(super) others: Vec<OpenLease>,
     pub(super) active_at: Duration,
     renewed_at: Duration,
+    /// When `lease.settled` was read; `None` before the first claim.
+    measured_at: Option<Duration>,
     contended_until: Duration,
     /// About how many requests have used the lease, counted at each refill.
     served: u32,
@@ -87,6 +93,7 @@ impl OwnLease {
             others: Vec::new(),
             active_at: now,
             renewed_at: now,
+            measured_at: None,
             contended_until: Duration::ZERO,
             served: 0,
         }
@@ -104,6 +111,40 @@ impl OwnLease {
     /// What requests have used and reserved of the lease.
     pub(super) fn in_use(&self, now: Now) -> u64 {
         self.counter.usage_beyond(&self.lease.settled, now.wall)
+    }
+
+    /// What running requests have reserved.
+    fn held(&self, now: Now) -> u64 {
+        let settled = self.counter.settled_by_epoch(now.wall);
+        self.counter.usage_beyond(&settled, now.wall)
+    }
+
+    /// Returns what requests have settled since the last claim. Before the first claim, the counter's usage
+    /// comes from earlier leases, and says nothing about the present rate.
+    fn recent_use(&self, now: Now) -> u64 {
+        self.measured_at
+            .map_or(0, |_| self.in_use(now).saturating_sub(self.held(now)))
+    }
+
+    /// Returns the spare amount that lasts until the next renewal at the recent rate of use.
+    fn wanted_spare(&self, now: Now) -> u64 {
+        let elapsed = now
+            .mono
+            .saturating_sub(self.measured_at.unwrap_or_default());
+        let until_renewal = self
+            .recent_use(now)
+            .saturating_mul(RENEW_INTERVAL.as_secs());
+        let needed = self.held(now).saturating_add(self.waiters.total());
+        let minimum = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
+        (until_renewal / elapsed.as_secs().max(1)).saturating_add(needed.max(minimum))
+    }
+
+    /// Returns true if the lease has more than twice the spare that its use calls for, as after a burst.
+    pub(super) fn is_oversized(&self, now: Now) -> bool {
+        let is_measured = |at| now.mono >= at + REVIEW_AFTER;
+        self.counter.id().unit != Unit::Concurrent
+            && self.measured_at.is_some_and(is_measured)
+            && self.unused(now) / 2 > self.wanted_spare(now)
     }
 
     pub(super) fn is_contended(&self, now: Now) -> bool {
@@ -189,7 +230,7 @@ impl OwnLease {
             ..*before
         };
         counter.set_lease(Some(self.lease.clone()));
-        self.pending = None;
+        (self.pending, self.measured_at) = (None, Some(now.mono));
         // Read the usage again: requests may have been admitted until `set_lease` took effect.
         let in_use = self.in_use(now);
         let leased = self.lease.amount.max(in_use);
@@ -224,7 +265,9 @@ impl OwnLease {
     /// Returns the request for the next lease.
     pub(super) fn request(&mut self, holder: &mut Holder, nodes: u64, now: Now) -> LeaseRequest {
         let (in_use, waiting) = (self.in_use(now), self.waiters.total());
-        let requests = in_use
+        let requests = self
+            .recent_use(now)
+            .saturating_add(self.held(now))
             .saturating_add(waiting)
             .div_ceil(self.waiters.last_amount().max(1));
         self.served = self
@@ -237,26 +280,20 @@ impl OwnLease {
         } else {
             most - most / 4
         };
+        let wanted = self.wanted_spare(now).min(most);
         let unused = if self.is_contended(now) {
             // Keep no spare under contention, or two nodes could each hold a part of what one request needs.
             self.waiters.woken()
+        } else if self.is_oversized(now) {
+            wanted.saturating_add(waiting)
         } else {
             most.saturating_add(waiting)
         };
         let mut claim = self.shrink(unused, holder, now);
         let (retained, held) = (claim.leased, self.in_use(now));
-        let seconds = now.mono.saturating_sub(self.renewed_at).as_secs().max(1);
-        let until_renewal = in_use
-            .saturating_sub(held)
-            .saturating_mul(RENEW_INTERVAL.as_secs());
-        let minimum_spare = self.waiters.last_amount().saturating_mul(SPARE_REQUESTS);
         let needed = held.saturating_add(waiting);
-        let spare = if self.is_contended(now) {
-            0
-        } else {
-            (until_renewal / seconds).saturating_add(needed.max(minimum_spare))
-        };
-        claim.leased = needed.saturating_add(spare.min(most)).max(retained);
+        let spare = if self.is_contended(now) { 0 } else { wanted };
+        claim.leased = needed.saturating_add(spare).max(retained);
         let (limit, until) = (self.limit(), now.wall.plus(LEASE_VALIDITY));
         self.extend(&mut claim, until);
         let (counter, id) = (&self.counter, self.counter.id());

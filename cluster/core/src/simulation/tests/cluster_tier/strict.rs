@@ -190,3 +190,23 @@ fn simulation_notices_a_strict_limit_that_is_exceeded() {
     });
     assert!(noticed);
 }
+
+#[test]
+fn simulation_of_a_burst_leaves_no_large_lease() {
+    let limit = strict(Unit::Requests, "1d", WindowKind::Calendar, 1_000_000);
+    let mut world = idle_world(limit, 2, |_| {});
+    let unused = |world: &World| {
+        let leases = world.database.leases.all(world.now());
+        leases.map(|(claim, _)| claim.leased).sum::<u64>()
+    };
+    assert_eq!(world.offer(&[0], 300), 300);
+    // A trickle keeps the lease from becoming idle.
+    for _ in 0..3 {
+        assert_eq!(world.offer(&[0], 1), 1);
+    }
+    assert!((1..=30).contains(&unused(&world)), "{}", unused(&world));
+    world.pass(15 * SECOND);
+    assert_eq!(unused(&world), 0);
+    assert_eq!(world.offer(&[0], 1), 1);
+    assert!(unused(&world) <= 2, "{}", unused(&world));
+}
