@@ -3,13 +3,14 @@
 //! Files with the same meaning have the same hash: references are resolved,
 //! defaults are filled in and entities are sorted by name. Settings that differ
 //! between nodes (addresses, secrets of providers) are left out. The value of a
-//! virtual key is included as its hash. The hashes only reveal differences;
-//! they never cause a merge.
+//! virtual key or token is included as its hash. Networks that decide access are
+//! compared only within a region. The hashes only reveal differences; they
+//! never cause a merge.
 //!
 //! Each section has its own hash, so a node can name what differs. For example, two nodes whose files
 //! list the same teams in another order agree. If one team's budget differs, they report `teams`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ConfigurationMark;
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ use crate::EntityKind;
 use crate::active_config::{ActiveConfig, ActiveConfigState};
 use crate::body::remove_field;
 use gateway_config::encryption::mask_body;
-use gateway_config::file::ConfigFile;
+use gateway_config::file::{ConfigFile, SecretText, ServerTls};
 use gateway_config::live::LiveConfig;
 use gateway_config::reference::{Environment, is_reference};
 
@@ -68,12 +69,17 @@ pub(crate) fn file_hashes(
         whole.update(name.as_bytes());
         whole.update(hash);
     }
-    parts.extend(settings(file).map(|(name, value)| {
-        (
-            name.to_owned(),
-            hash([(String::new(), value)].into(), environment),
-        )
-    }));
+    // The suffix makes nodes of different regions skip a part. It is a hash because names are bounded.
+    let region = hex::encode(&Sha256::digest(&file.cluster.region)[..8]);
+    let regional = regional_settings(file).map(|(name, value)| (format!("{name}@{region}"), value));
+    let common = settings(file).into_iter();
+    let common = common.chain(access_settings(file, environment));
+    let named = common.map(|(name, value)| (name.to_owned(), value));
+    parts.extend(
+        named
+            .chain(regional)
+            .map(|(name, value)| (name, hash([(String::new(), value)].into(), environment))),
+    );
     ConfigurationMark {
         hash: whole.finalize().into(),
         revision: file.revision.as_ref().and_then(|label| label.number()),
@@ -114,6 +120,80 @@ fn settings(file: &ConfigFile) -> [(&'static str, Value); 8] {
         ("governance.models", by_name(json!(governance.models))),
         ("governance.users", portable(json!(governance.users))),
     ]
+}
+
+/// Returns the other settings that decide access on every node. As in [`settings`], each name has a dot.
+/// A part that an earlier release reports must keep its content, so further fields need a new name.
+fn access_settings(file: &ConfigFile, environment: &Environment) -> Vec<(&'static str, Value)> {
+    let admin_tokens = file.admin.tokens.iter().map(|token| {
+        let body = with_token_hash(json!(token), token.value.as_ref(), environment);
+        (token.name.clone(), body)
+    });
+    let sites = file.sites.iter().map(|site| {
+        let body = with_token_hash(json!(site), site.value.as_ref(), environment);
+        (site.name.clone(), body)
+    });
+    let origins = file.server.cors.iter().flat_map(|cors| &cors.origins);
+    let mut parts = vec![
+        ("admin.tokens", Value::from_iter(admin_tokens)),
+        ("mcp.allowed_commands", as_set(&file.mcp.allowed_commands)),
+        ("mcp.redact", json!(file.mcp.redact)),
+        ("server.cors", as_set(origins)),
+        // The part `sites` has their tokens masked.
+        ("sites.", Value::from_iter(sites)),
+    ];
+    // Not every node has to serve sites.
+    let local_providers = file.hub.as_ref().map(|hub| as_set(&hub.local_providers));
+    parts.extend(local_providers.map(|names| ("hub.local_providers", names)));
+    parts
+}
+
+/// Returns the networks and addresses that decide access. They may differ between regions.
+fn regional_settings(file: &ConfigFile) -> [(&'static str, Value); 6] {
+    let (server, governance) = (&file.server, &file.governance);
+    let users = governance.users.as_ref().map(|users| {
+        let jwt = users.jwt.as_ref();
+        let keys = jwt.map(|jwt| (&jwt.jwks, jwt.allow_private_addresses));
+        (as_set(&users.trusted_from), keys)
+    });
+    let issuers = governance.issuers.iter();
+    let issuers =
+        issuers.map(|issuer| (&issuer.name, (&issuer.jwks, issuer.allow_private_addresses)));
+    // Certificates and their paths belong to the node, so only the demand for one is compared.
+    let needs_certificate =
+        |tls: &Option<ServerTls>| json!(tls.as_ref().is_some_and(|tls| tls.client_ca.is_some()));
+    [
+        ("governance.issuers", json!(BTreeMap::from_iter(issuers))),
+        ("governance.users", json!(users)),
+        (
+            "server.admin_tls.client_ca",
+            needs_certificate(&server.admin_tls),
+        ),
+        (
+            "server.private_networks",
+            json!(server.private_networks.as_ref().map(as_set)),
+        ),
+        ("server.tls.client_ca", needs_certificate(&server.tls)),
+        ("server.trusted_proxies", as_set(&server.trusted_proxies)),
+    ]
+}
+
+fn as_set<'a>(items: impl IntoIterator<Item = &'a String>) -> Value {
+    json!(BTreeSet::from_iter(items))
+}
+
+/// Replaces the value of an admin's or a site's token by its hash, so that `value` and `sha256` compare equal.
+fn with_token_hash(
+    mut body: Value,
+    value: Option<&SecretText>,
+    environment: &Environment,
+) -> Value {
+    let value = value.and_then(|value| environment.secret(&value.0).ok());
+    let of_value = value.map(|value| hex::encode(Sha256::digest(value)));
+    let hash = of_value.or_else(|| body["sha256"].as_str().map(str::to_lowercase));
+    remove_field(&mut body, "value");
+    body["sha256"] = hash.into();
+    body
 }
 
 /// Returns the file's entities of one kind by name, with their secrets removed or masked.

@@ -417,7 +417,8 @@ pub(super) fn mismatch(
     let (mine, theirs) = (entity_sync.configuration()?, theirs?);
     let has_section =
         |mark: &ConfigurationMark, name: &str| mark.parts.iter().any(|part| part.0 == name);
-    // Version 0.5 omits nested sections such as `governance.global`, so a missing one is not a difference.
+    // A missing nested section, such as `admin.tokens`, is not a difference: earlier versions omit some, and
+    // those with the suffix `@REGION` are compared only within a region.
     let differs = |part: &&(String, [u8; 32])| {
         let sides = [mine, theirs];
         sides.iter().any(|mark| !mark.parts.contains(part))
@@ -426,7 +427,8 @@ pub(super) fn mismatch(
     let all = mine.parts.iter().chain(&theirs.parts);
     let names: BTreeSet<String> = all
         .filter(differs)
-        .map(|(name, _)| name.trim_end_matches('.').to_owned())
+        .filter_map(|(name, _)| name.split('@').next())
+        .map(|name| name.trim_end_matches('.').to_owned())
         .collect();
     (mine.hash != theirs.hash || !names.is_empty()).then(|| names.into_iter().collect())
 }

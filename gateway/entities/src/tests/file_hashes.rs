@@ -101,6 +101,89 @@ fn what_differs_is_named() {
     }
 }
 
+const ACCESS: &str = "\
+version: 1
+server: {listen: 127.0.0.1:1, trusted_proxies: [10.0.0.0/8, 10.1.0.1]}
+cluster: {region: eu}
+admin: {tokens: [{name: a, role: admin, value: sk-tyr-0123456789}, {name: b, role: admin, value: token-of-the-leaver}]}
+governance: {users: {trusted_from: [10.0.0.0/8]}}
+mcp: {allowed_commands: []}
+";
+
+/// Returns the parts that two nodes both report with different hashes, if one has a text of `ACCESS` replaced.
+#[track_caller]
+fn access_differs(from: &str, to: &str) -> Vec<String> {
+    assert!(ACCESS.contains(from), "{from}");
+    let (one, other) = (of(ACCESS), of(&ACCESS.replace(from, to)));
+    // Version 0.6 reports any difference in this hash.
+    assert_eq!(one.hash, other.hash, "{to}");
+    let differs = |(name, hash): &&(String, _)| {
+        let mut theirs = other.parts.iter();
+        theirs.any(|theirs| theirs.0 == *name && theirs.1 != *hash)
+    };
+    let names = one.parts.iter().filter(differs);
+    let names = names.filter_map(|(name, _)| name.split('@').next());
+    names.map(str::to_owned).collect()
+}
+
+#[test]
+fn settings_that_decide_access_are_compared() {
+    for (from, to, part) in [
+        (
+            ", {name: b, role: admin, value: token-of-the-leaver}",
+            "",
+            "admin.tokens",
+        ),
+        (
+            "token-of-the-leaver",
+            "token-after-a-rotation",
+            "admin.tokens",
+        ),
+        (
+            "name: b,",
+            "name: b, expires_at: '2090-01-01T00:00:00Z',",
+            "admin.tokens",
+        ),
+        ("from: [10.0.0.0/8]", "from: []", "governance.users"),
+        (", 10.1.0.1", "", "server.trusted_proxies"),
+        (
+            "listen:",
+            "private_networks: [10.0.0.0/8], listen:",
+            "server.private_networks",
+        ),
+        (
+            "listen:",
+            "cors: {origins: ['https://a.example']}, listen:",
+            "server.cors",
+        ),
+        (
+            "commands: []",
+            "commands: [/bin/true]",
+            "mcp.allowed_commands",
+        ),
+    ] {
+        assert_eq!(access_differs(from, to), [part], "{to}");
+    }
+}
+
+#[test]
+fn the_form_of_a_token_and_the_networks_of_another_region_may_differ() {
+    let hash = hex::encode(policy::KeyHash::new(b"sk-tyr-0123456789").0);
+    let as_hash = format!("sha256: '{hash}'");
+    for (from, to) in [
+        ("value: sk-tyr-0123456789", "value: env.KEY"),
+        ("value: sk-tyr-0123456789", as_hash.as_str()),
+        ("10.0.0.0/8, 10.1.0.1", "10.1.0.1, 10.0.0.0/8"),
+        (
+            "10.1.0.1]}\ncluster: {region: eu}",
+            "10.2.0.1]}\ncluster: {region: us}",
+        ),
+        ("127.0.0.1:1", "127.0.0.1:2, data_dir: other"),
+    ] {
+        assert_eq!(access_differs(from, to), Vec::<String>::new(), "{to}");
+    }
+}
+
 #[test]
 fn the_revision_is_a_number_or_nothing() {
     assert_eq!(of(FILE).revision, Some(7));
