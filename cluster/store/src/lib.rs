@@ -87,7 +87,8 @@ pub use self::memory::MemoryStore;
 pub use self::objects::ObjectQuery;
 use self::origin_id::UNKNOWN_NODE;
 pub use self::postgres::{
-    BEHIND_AFTER, ConfigSource, PostgresConfig, PostgresStore, PostgresUrlError, TlsMode,
+    BEHIND_AFTER, BudgetDigests, ConfigSource, PostgresConfig, PostgresStore, PostgresUrlError,
+    TlsMode,
 };
 use self::reconciliation::first_request_id;
 pub use self::reconciliation::time_of_request_id;

@@ -92,6 +92,11 @@ impl UsageLog {
         crate::counter_totals::read(self.sql()?, counters)
     }
 
+    /// Returns the store if it is Postgres, which several data directories may share.
+    pub fn postgres(&self) -> Option<&crate::PostgresStore> {
+        self.store.postgres()
+    }
+
     /// Reads one record by its request id.
     pub fn usage(&self, request_id: &str) -> Result<Option<UsageRecord>, StoreError> {
         self.store.usage(request_id)

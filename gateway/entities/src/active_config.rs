@@ -37,6 +37,8 @@ pub(crate) struct ActiveConfig {
     pub(crate) entity_store: OnceLock<Arc<dyn EntityStore>>,
     /// Notifies the other nodes; unset on a standalone node.
     pub(crate) notifier: OnceLock<Arc<dyn ClusterNotifier>>,
+    /// Runs before a change of this node takes effect; unset while the node starts.
+    pub(crate) activation_hook: OnceLock<crate::ActivationHook>,
     /// Notified when changes of other processes should be polled immediately.
     pub(crate) news: Arc<Notify>,
     /// `site.token` as of the last reload.
@@ -93,6 +95,7 @@ impl ActiveConfig {
             live: Arc::new(ArcSwap::from_pointee(live)),
             entity_store: OnceLock::new(),
             notifier: OnceLock::new(),
+            activation_hook: OnceLock::new(),
             news: Arc::default(),
             site_token: ArcSwapOption::empty(),
             polls: AtomicUsize::new(0),
@@ -161,6 +164,7 @@ impl ActiveConfig {
         event: fn(&LiveConfig) -> ConfigEvent<'_>,
     ) {
         self.compare_file_keys(state, &mut live);
+        self.prepare(&live, &crate::ChangedPart::All);
         state.revision = live.policy.revision();
         (self.parts.on_reload)(event(&live));
         self.run(live);

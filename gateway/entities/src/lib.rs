@@ -19,6 +19,7 @@
 //! `records` (what Tyr stores for itself), `bundle` (what edge sites receive),
 //! `apply` (many changes in one transaction).
 
+mod activation;
 mod active_config;
 pub mod apply;
 mod body;
@@ -55,6 +56,7 @@ mod write;
 use std::fmt;
 use std::sync::Arc;
 
+pub use activation::{ActivationHook, ChangedPart};
 pub use bundle::{SiteExporter, is_from_hub};
 use gateway_config::index::StoredEntity;
 pub use gateway_config::index::{EntityKind, Holdings, Lockout};

@@ -288,6 +288,15 @@ impl EntityService {
             after: audit_body(&next, step.class, step.name),
             ..self.audit_row(step.actor, step.action, step.class, step.name)
         };
+        if let RecordKind::Entity(kind) = step.class
+            && let Some(after) = shown(&next, kind, step.name)
+        {
+            let is_new = live.entries.stored(kind, step.name).is_none();
+            let has_members = after.body.get("members").is_some();
+            if let Some(part) = crate::ChangedPart::of_write(kind, step.name, is_new, has_members) {
+                self.running.prepare(&next, &part);
+            }
+        }
         let mut writes = vec![RecordWrite {
             class: step.class,
             name: step.name.to_owned(),

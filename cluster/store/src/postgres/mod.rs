@@ -7,6 +7,7 @@
 //! Numbers are stored as signed 64-bit integers. Values above `i64::MAX` are stored as `i64::MAX`,
 //! so that they do not fail their batch.
 
+mod budget_list;
 mod cells;
 mod config;
 mod connect;
@@ -58,6 +59,7 @@ use cluster_core::origin::{NodeKey, Origin};
 use policy::Timestamp;
 use tokio::runtime::{Handle, Runtime};
 
+pub use self::budget_list::BudgetDigests;
 use self::cells::ExpiryScope;
 pub use self::config::{ConfigSource, PostgresConfig, PostgresUrlError, TlsMode};
 use self::link::{CALL_TIMEOUT, PostgresPool};

@@ -14,7 +14,7 @@ use super::shared_database;
 use crate::error::StoreError;
 
 /// Migrations in order, never edited after a release. The first is version 1.
-const MIGRATIONS: [&str; 29] = [
+const MIGRATIONS: [&str; 30] = [
     include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
     include_str!("../migrations/postgres/0002_entities.sql"),
     include_str!("../migrations/postgres/0003_fleet.sql"),
@@ -44,6 +44,7 @@ const MIGRATIONS: [&str; 29] = [
     include_str!("../migrations/postgres/0027_usage_export.sql"),
     include_str!("../migrations/postgres/0028_usage_writer.sql"),
     include_str!("../migrations/postgres/0029_sessions.sql"),
+    include_str!("../migrations/postgres/0030_budget_list.sql"),
 ];
 
 /// The oldest schema version that a Tyr release may know and still use the store after the last

@@ -3,19 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gateway_entities::ChangedPart;
 use policy::{CounterId, Period, Scope, ScopeKind, Snapshot, Timestamp, Unit};
+use sha2::{Digest, Sha256};
 
 /// The owner name that stands for every end user, because all end users have the same budgets.
 pub(super) const ANY_USER: &str = "";
 
-/// The part of the configuration in which a change may have added budgets.
-#[derive(Debug)]
-pub enum ChangedPart {
-    Key(String),
-    /// Everything except virtual keys.
-    Base,
-    All,
-}
+/// The number of shards of the stored list. Changing it makes nodes recount all budgets.
+const SHARDS: u8 = 64;
 
 /// The `models` to which each budget applies. The map's key is the budget's counter id without its
 /// generation, the part that changes with each reset.
@@ -73,9 +69,28 @@ impl BudgetList {
         with_predecessor.collect()
     }
 
-    pub(super) fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+    /// Splits the list by owner, so that a budget and its predecessor are in the same shard. Empty shards
+    /// are omitted.
+    pub(super) fn into_shards(self) -> BTreeMap<u8, Self> {
+        let mut shards = BTreeMap::<u8, Self>::new();
+        for (id, models) in self.0 {
+            let shard = Sha256::digest(id.entity.as_bytes())[0] % SHARDS;
+            shards.entry(shard).or_default().0.insert(id, models);
+        }
+        shards
+    }
+
+    /// Returns a hash of the list that fits a signed 64-bit column.
+    pub(super) fn digest(&self) -> u64 {
+        let hash = Sha256::digest(self.to_json());
+        hash[..7]
+            .iter()
+            .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+    }
+
+    pub(super) fn to_json(&self) -> String {
         let by_text = self.0.iter().map(|(id, models)| (id.to_string(), models));
-        serde_json::to_vec(&BTreeMap::from_iter(by_text))
+        serde_json::to_string(&BTreeMap::from_iter(by_text)).expect("a map of strings is JSON")
     }
 
     pub(super) fn from_json(json: &[u8]) -> serde_json::Result<Self> {

@@ -7,27 +7,31 @@
 //!
 //! Booking is idempotent, because a second comparison finds no difference. Any node may therefore compare,
 //! and a lock in the store lets only one do so at a time. The comparison is repeated for ten minutes, to
-//! include requests that were still running and nodes that receive the change later.
+//! include requests that were still running and nodes that receive the change later. The first one comes
+//! before the change takes effect, so that no request meets the empty counter.
 
 mod booking;
 mod list;
+mod shared_list;
 mod spend;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use cluster::{FlushError, TaskLock};
+use cluster::{EntityLog, FlushError, TaskLock};
 use cluster_store::{StoreError, UsageLog};
 use gateway_config::EntityKind;
 use gateway_config::live::LiveConfig;
+pub use gateway_entities::ChangedPart;
+use gateway_entities::EntityService;
 use gateway_proxy::Services;
 use parking_lot::Mutex;
 use policy::{Charge, CounterId, NanoUsd, ScopeKind, Timestamp};
 
 pub(crate) use self::booking::book_opening_balance;
-pub use self::list::ChangedPart;
 use self::list::{BudgetList, NewBudgets};
+use self::shared_list::SharedList;
 pub(crate) use self::spend::{SERVED_MODEL, Shortfalls, covers_record, spend_query};
 
 /// When the counters of new budgets are compared with the usage records, in seconds after the configuration
@@ -40,8 +44,18 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the list of budgets is saved, if the configuration has changed.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
+/// How often the budgets are compared with the list in Postgres.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The same while other nodes keep replacing that list, because their files differ.
+const CONTESTED_SYNC_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long the other nodes get to receive a booked amount before they receive its budget. Counters are
+/// replicated every 100 ms by default.
+const REPLICATION_WAIT: Duration = Duration::from_millis(250);
+
 /// The file in `data_dir` that lists the budgets, so that a starting node notices edits made while it was
-/// stopped.
+/// stopped. Unlike the list in Postgres, it also outlasts a restore of the database.
 const FILE: &str = "budgets.json";
 
 pub(crate) const GAPS: &str = "the store lacks records of a new budget's period, so the budget counts too little; `tyr limits opening-balance` adds the rest";
@@ -71,6 +85,8 @@ pub struct BudgetCounter {
     changes: Mutex<Vec<Change>>,
     /// The revision of the configuration whose budgets were last saved to `FILE`.
     saved: Mutex<Option<u64>>,
+    shared_list: Mutex<SharedList>,
+    entities: EntityLog,
 }
 
 /// The new budgets of one configuration change. They are kept until the last of `ROUNDS`.
@@ -88,6 +104,7 @@ impl BudgetCounter {
     pub fn start(
         services: Arc<Services>,
         node: &cluster::Node,
+        entity_service: &EntityService,
         data_dir: &Path,
         is_new_node: bool,
     ) -> Arc<Self> {
@@ -98,9 +115,104 @@ impl BudgetCounter {
             path: data_dir.join(FILE),
             changes: Mutex::default(),
             saved: Mutex::default(),
+            shared_list: Mutex::default(),
+            entities: node.entities(),
         });
         counter.count_at_start(is_new_node);
+        if let Err(error) = counter.run_with_timeout(Self::sync_list) {
+            tracing::warn!(%error, "the node starts before it has compared its budgets with those in the store");
+        }
+        let weak = Arc::downgrade(&counter);
+        entity_service.before_activation(Box::new(move |before, next, part| {
+            if let Some(counter) = weak.upgrade() {
+                counter.count_ahead(before, next, part);
+            }
+        }));
         counter
+    }
+
+    /// Books the earlier spend of the budgets that `next` adds or edits, before it takes effect. Blocks for
+    /// a few seconds at most.
+    fn count_ahead(self: &Arc<Self>, before: &LiveConfig, next: &LiveConfig, part: &ChangedPart) {
+        let budgets = self.new_budgets(&self.list(before, part), next, part);
+        if budgets.is_empty() {
+            return;
+        }
+        let next = next.clone();
+        let booked = self.run_with_timeout(move |counter| {
+            retry_while_busy(|| {
+                let _turn = counter.changes.lock();
+                // The wait keeps the lock, because a node that reloads the same change finds nothing to book.
+                let booked = counter.lock.try_with(|| {
+                    let found = counter.book(&next, &budgets)?;
+                    if !found.budgets.is_empty() && next.counters.nodes() > 1 {
+                        std::thread::sleep(REPLICATION_WAIT);
+                    }
+                    Ok::<_, CountError>(())
+                });
+                booked?.ok_or(CountError::Busy)
+            })
+        });
+        // `count_since` follows the change, tries again, and reports the problem.
+        if let Err(error) = booked {
+            tracing::debug!(%error, "a new budget takes effect before it counts its earlier spend");
+        }
+    }
+
+    /// Recounts the budgets that the list in Postgres lacks, and writes this node's budgets there. Returns
+    /// true if there were any.
+    fn sync_list(&self) -> Result<bool, CountError> {
+        let Some(store) = self.log.postgres() else {
+            return Ok(false);
+        };
+        let mut shared = self.shared_list.lock();
+        let stored = store.budget_digests()?;
+        // A node that lacks stored entities would remove their budgets from the list.
+        if self.entities.revision() < stored.entity_revision {
+            return Ok(false);
+        }
+        let live = self.services.live.load_full();
+        let revision = live.policy.revision();
+        if shared.is_current(revision, &stored.by_shard) {
+            return Ok(false);
+        }
+        let own = self.list(&live, &ChangedPart::All);
+        let mut difference = shared.compare(store, &stored.by_shard, own, revision)?;
+        let missing = std::mem::take(&mut difference.missing);
+        let has_missing = !missing.is_empty();
+        if has_missing {
+            self.count(missing)?;
+        }
+        shared.write(store, difference)?;
+        Ok(has_missing)
+    }
+
+    /// Keeps the list in Postgres and this node's counts in step.
+    async fn follow_shared_list(self: Arc<Self>) {
+        let (mut pause, mut had_missing) = (SYNC_INTERVAL, false);
+        while self.log.postgres().is_some() {
+            tokio::time::sleep(pause).await;
+            let (counter, started) = (Arc::clone(&self), Instant::now());
+            // The node reports an unavailable store, and `run` a count that fails.
+            let synced = tokio::task::spawn_blocking(move || counter.sync_list()).await;
+            let has_missing = matches!(synced, Ok(Ok(true)));
+            pause = if std::mem::replace(&mut had_missing, has_missing) && has_missing {
+                CONTESTED_SYNC_INTERVAL
+            } else {
+                SYNC_INTERVAL
+            };
+            // Listing the budgets of a million keys takes seconds.
+            pause = pause.max(SAVE_EVERY.min(started.elapsed() * 10));
+        }
+    }
+
+    /// Saves the list of budgets after the last request. Nodes with other budgets then count the spend of
+    /// this one.
+    pub fn stop(self: &Arc<Self>) {
+        self.save();
+        if let Err(error) = self.run_with_timeout(Self::sync_list) {
+            tracing::debug!(%error, "cannot write the list of budgets to the store");
+        }
     }
 
     /// Books the earlier spend of the budgets that are new or edited since `before`. Blocks for a few
@@ -185,6 +297,10 @@ impl BudgetCounter {
     /// Compares the counters of new budgets with the usage records at the times in `ROUNDS`, and saves the
     /// list of budgets. Must not run on a thread that serves requests.
     pub async fn run(self: Arc<Self>) {
+        tokio::join!(Arc::clone(&self).follow_shared_list(), self.run_rounds());
+    }
+
+    async fn run_rounds(self: Arc<Self>) {
         let (mut saved_at, mut has_failed) = (Instant::now(), false);
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -223,14 +339,12 @@ impl BudgetCounter {
         if *saved == Some(live.policy.revision()) {
             return;
         }
-        let json = self.list(&live, &ChangedPart::All).to_json();
-        let written = json.map_err(std::io::Error::from).and_then(|json| {
-            if std::fs::read(&self.path).is_ok_and(|known| known == json) {
-                Ok(())
-            } else {
-                durable_file::replace_shared_file(&self.path, &json)
-            }
-        });
+        let json = self.list(&live, &ChangedPart::All).to_json().into_bytes();
+        let written = if std::fs::read(&self.path).is_ok_and(|known| known == json) {
+            Ok(())
+        } else {
+            durable_file::replace_shared_file(&self.path, &json)
+        };
         match written {
             Ok(()) => *saved = Some(live.policy.revision()),
             Err(error) => {
@@ -278,22 +392,21 @@ impl BudgetCounter {
     /// Compares the counters of new budgets with the usage records for the first time, and adds what they
     /// lack. Returns true if the store lacks records of their period.
     fn count(&self, budgets: NewBudgets) -> Result<bool, CountError> {
-        let made_at = Instant::now();
-        self.changes
-            .lock()
-            .extend((!budgets.is_empty()).then_some(Change {
-                budgets,
-                made_at,
-                rounds_done: 0,
-            }));
-        loop {
-            match self.count_due() {
-                Err(CountError::Busy) if made_at.elapsed() < STORE_TIMEOUT => {
-                    std::thread::sleep(Duration::from_millis(50));
-                }
-                result => return result,
-            }
-        }
+        let mut changes = self.changes.lock();
+        // A budget that is found again starts its rounds anew, which bounds the list of changes.
+        changes.retain_mut(|change| {
+            change
+                .budgets
+                .retain(|id, predecessor| budgets.get(id) != Some(&*predecessor));
+            !change.budgets.is_empty()
+        });
+        changes.extend((!budgets.is_empty()).then_some(Change {
+            budgets,
+            made_at: Instant::now(),
+            rounds_done: 0,
+        }));
+        drop(changes);
+        retry_while_busy(|| self.count_due())
     }
 
     fn count_due(&self) -> Result<bool, CountError> {
@@ -307,8 +420,9 @@ impl BudgetCounter {
         if budgets.is_empty() {
             return Ok(false);
         }
-        let has_gaps = self.lock.try_with(|| self.book(&budgets))?;
-        let has_gaps = has_gaps.ok_or(CountError::Busy)?;
+        let live = self.services.live.load_full();
+        let found = self.lock.try_with(|| self.book(&live, &budgets))?;
+        let has_gaps = found.ok_or(CountError::Busy)?.has_gaps;
         if has_gaps && changes.iter().any(|it| it.rounds_done == 0) {
             tracing::warn!("{GAPS}");
         }
@@ -319,10 +433,10 @@ impl BudgetCounter {
         Ok(has_gaps)
     }
 
-    fn book(&self, budgets: &NewBudgets) -> Result<bool, CountError> {
+    fn book(&self, live: &LiveConfig, budgets: &NewBudgets) -> Result<Shortfalls, CountError> {
         let (services, now) = (&self.services, self.now());
         services.recorder.flush()?;
-        let found = spend::shortfalls(&services.live.load_full(), budgets, &self.log, now)?;
+        let found = spend::shortfalls(live, budgets, &self.log, now)?;
         for (id, shortfall) in &found.budgets {
             let epoch = id.epoch(now);
             let charge = Charge {
@@ -346,7 +460,20 @@ impl BudgetCounter {
             // Store the booked amounts before the lock is released, or the next node would book them again.
             services.recorder.flush()?;
         }
-        Ok(found.has_gaps)
+        Ok(found)
+    }
+}
+
+/// Repeats `attempt` while another node has the lock, for at most `STORE_TIMEOUT`.
+fn retry_while_busy<T>(attempt: impl Fn() -> Result<T, CountError>) -> Result<T, CountError> {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Err(CountError::Busy) if started.elapsed() < STORE_TIMEOUT => {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            result => return result,
+        }
     }
 }
 

@@ -299,15 +299,10 @@ async fn effect_warnings(
 ) -> Vec<String> {
     let EntityView { kind, name, .. } = &written.shown;
     let mut warnings = shared.site_warnings_of(caller, &before, (*kind, name));
-    let part = match kind {
-        // Skip the count for a new key, which has spent nothing. Scripts create thousands of keys.
-        EntityKind::VirtualKey if written.created => return warnings,
-        EntityKind::VirtualKey => ChangedPart::Key(name.clone()),
-        EntityKind::AccessProfile => ChangedPart::All,
-        EntityKind::Team if written.shown.body.get("members").is_some() => ChangedPart::All,
-        _ => ChangedPart::Base,
-    };
-    warnings.extend(opening_balance::count_new_budgets(shared, before, part).await);
+    let has_members = written.shown.body.get("members").is_some();
+    if let Some(part) = ChangedPart::of_write(*kind, name, written.created, has_members) {
+        warnings.extend(opening_balance::count_new_budgets(shared, before, part).await);
+    }
     warnings
 }
 

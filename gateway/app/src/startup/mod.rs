@@ -268,7 +268,7 @@ fn run(conf: &Path, upgrade: bool) -> anyhow::Result<()> {
         peers.join();
     }
     admin.into_iter().for_each(gateway_admin::AdminServer::join);
-    parts.budgets.save();
+    parts.budgets.stop();
     parts.services.mcp.stop();
     parts.services.tool_audit.stop();
     parts.services.content_log.flush();
@@ -443,9 +443,10 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         cut: is_cut,
         leaving,
     });
+    let data_dir = &startup.data_dir;
     Ok(NodeComponents {
         live: started.live,
-        budgets: BudgetCounter::start(services.clone(), &node, &startup.data_dir, is_new),
+        budgets: BudgetCounter::start(services.clone(), &node, entities, data_dir, is_new),
         export: usage_export(&node, &startup, &clock)?,
         services,
         conditions: Arc::default(),

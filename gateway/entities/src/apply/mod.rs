@@ -363,6 +363,7 @@ impl EntityService {
                 &record.audit_name(),
             )
         };
+        self.running.prepare(&next, &crate::ChangedPart::All);
         let revision = self.store(&mut state, &live, next, &writes, &change)?;
         let values = set
             .steps

@@ -50,7 +50,10 @@ const OF_A_SECOND: [&str; 9] = [
 
 /// Every two seconds, a node without a cluster looks for lost records and for other nodes, and renews
 /// its lease on the database. It also looks for new records of sessions. Less often, it stores its mark.
-const OF_A_CHECK: [&str; 7] = [
+const OF_A_CHECK: [&str; 9] = [
+    // The comparison of the list of budgets, and the write that follows a change.
+    "SELECT array_agg(shard)",
+    "INSERT INTO budget_list",
     "SELECT round ||",
     "SELECT coalesce(bool_or(indisvalid)",
     "SELECT id FROM unnest",
