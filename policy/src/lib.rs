@@ -72,7 +72,7 @@ pub use capability::{Capabilities, Capability};
 pub use container_sessions::CONTAINER_SESSION_MINUTES;
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, GrowthMark, Lease, LimitMode,
-    LimitSource, NodeAllowance, OwnCell,
+    LimitSource, NodeAllowance, OwnCell, SealWitness,
 };
 pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Ceiling, Demand, KnownPrefix};

@@ -11,14 +11,16 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
 use cluster_core::lease::{Caller, LeaseEffect, LeaseInput};
-use cluster_core::lease_message::{LeaseCall, LedgerCursor, SavedLeases};
-use cluster_store::Store;
+use cluster_core::lease_message::{LeaseCall, LedgerCursor, LedgerUpdate, SavedLeases};
+use cluster_core::origin::Origin;
+use cluster_store::{Store, StoreError};
 use durable_file::replace_file;
-use policy::Clock;
+use policy::{Clock, CounterTable};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::lease_client::{LeaseClient, Waker};
+use super::lease_seals::SealLog;
 use super::store_worker::FailureLog;
 use crate::error::StartError;
 use crate::log_throttle::LogThrottle;
@@ -34,6 +36,9 @@ const REQUEST_QUEUE: usize = 32_768;
 
 /// Most queued statements: one of each peer that has no store, or those of a shutdown.
 const STORE_QUEUE: usize = 256;
+
+/// By this time after a start, the leases of earlier processes are stranded, so their seals have been used.
+const SEALS_KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 enum Statement {
@@ -55,6 +60,8 @@ pub(crate) struct LeaseDriver {
     /// What the file should have once the running write has ended.
     unsaved: Option<SavedLeases>,
     saving: Option<JoinHandle<()>>,
+    seals: Arc<SealLog>,
+    clock: Arc<dyn Clock>,
 }
 
 impl LeaseDriver {
@@ -64,7 +71,11 @@ impl LeaseDriver {
         clock: Arc<dyn Clock>,
         data_dir: &Path,
         timeout: Duration,
+        me: Origin,
+        counters: &CounterTable,
     ) -> Result<(Self, LeaseClient), StartError> {
+        let seals = Arc::new(SealLog::new(data_dir, me));
+        counters.set_seal_witness(seals.clone());
         let (inputs, requests) = mpsc::channel(REQUEST_QUEUE);
         let (statements, queued) = sync_channel(STORE_QUEUE);
         let (answered, results) = mpsc::channel(STORE_QUEUE);
@@ -75,8 +86,9 @@ impl LeaseDriver {
             store: Arc::downgrade(&store),
             clock: Arc::clone(&clock),
         };
-        spawn_thread(THREAD, move || {
-            run_statements(&*store, &*clock, &queued, &answered)
+        spawn_thread(THREAD, {
+            let (clock, seals) = (Arc::clone(&clock), Arc::clone(&seals));
+            move || run_statements(&*store, &*clock, &seals, &queued, &answered)
         })?;
         let driver = Self {
             requests,
@@ -88,6 +100,8 @@ impl LeaseDriver {
             path: data_dir.join(FILE),
             unsaved: None,
             saving: None,
+            seals,
+            clock,
         };
         Ok((driver, client))
     }
@@ -154,6 +168,14 @@ impl LeaseDriver {
                 self.unsaved = Some(state);
                 self.continue_saving();
             }
+            LeaseEffect::Seal(counters) => {
+                let (seals, clock) = (Arc::clone(&self.seals), Arc::clone(&self.clock));
+                spawn_blocking(move || {
+                    if let Err(error) = seals.seal(&counters, clock.now()) {
+                        tracing::debug!(%error, "cannot seal the usage of leases");
+                    }
+                });
+            }
             LeaseEffect::Send { .. } => {}
         }
     }
@@ -215,14 +237,34 @@ fn save(path: &Path, bytes: &[u8]) {
     }
 }
 
+/// Reads the ledger, after it has settled what this node's earlier processes have stranded there.
+fn read_ledger(
+    store: &dyn Store,
+    clock: &dyn Clock,
+    seals: &SealLog,
+    since: Option<&LedgerCursor>,
+) -> Result<LedgerUpdate, StoreError> {
+    let update = store.read_ledger(since, clock.now())?;
+    let (reports, requests) = (seals.settle(&update.stranded), Vec::new());
+    if reports.is_empty() {
+        return Ok(update);
+    }
+    let leases = reports.len();
+    store.lease_limits(&LeaseCall { reports, requests })?;
+    tracing::info!(leases, "settled stranded leases of an earlier process");
+    store.read_ledger(since, clock.now())
+}
+
 fn run_statements(
     store: &dyn Store,
     clock: &dyn Clock,
+    seals: &SealLog,
     statements: &Receiver<Statement>,
     results: &mpsc::Sender<LeaseInput>,
 ) {
     let mut failures = FailureLog::default();
     let mut truncations = LogThrottle::default();
+    let mut seals_kept_until = Some(Instant::now() + SEALS_KEPT_FOR);
     for statement in statements {
         let input = match statement {
             Statement::Call(caller, call) => {
@@ -230,7 +272,11 @@ fn run_statements(
                 LeaseInput::Called { caller, result }
             }
             Statement::ReadLedger(since) => {
-                let update = failures.note(store.read_ledger(since.as_ref(), clock.now()));
+                let update = failures.note(read_ledger(store, clock, seals, since.as_ref()));
+                let is_over = |until: &mut Instant| update.is_ok() && Instant::now() >= *until;
+                if seals_kept_until.take_if(is_over).is_some() {
+                    seals.remove_earlier();
+                }
                 if update.as_ref().is_ok_and(|update| update.is_truncated)
                     && truncations.allow(Instant::now()).is_some()
                 {

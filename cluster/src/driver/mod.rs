@@ -15,6 +15,7 @@ mod event_queue;
 mod handle;
 mod lease_client;
 mod lease_driver;
+mod lease_seals;
 mod mesh;
 mod store_worker;
 

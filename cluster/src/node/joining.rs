@@ -96,6 +96,8 @@ impl ClusterJoin {
             clock.clone(),
             &data_dir,
             self.config.leases.timeout,
+            me,
+            &self.counters,
         )?;
         let (mesh, handle) = Mesh::open(MeshParts {
             leases,

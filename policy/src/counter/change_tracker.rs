@@ -10,7 +10,7 @@
 //! counter. The other 999 find the flag set, and the reader takes 1 entry.
 
 use std::sync::atomic::{AtomicBool as Flag, AtomicU64 as Word};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use crossbeam_queue::SegQueue;
 
@@ -20,7 +20,7 @@ use loom::sync::atomic::{AtomicBool, Ordering};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Counter;
-use super::cluster::QuotaPart;
+use super::cluster::{QuotaPart, SealWitness};
 use crate::scope::Unit;
 use crate::time::Timestamp;
 
@@ -44,6 +44,7 @@ pub(super) struct ChangeTracker {
     leases_only_budgets: bool,
     /// True while an edge site can ask its hub for the fleet's usage.
     asks_hub: Flag,
+    pub(super) seal_witness: OnceLock<Arc<dyn SealWitness>>,
     pub(super) quota_part: QuotaPart,
     /// The number of nodes that may each admit a part of every limit without asking the others; 0 while no
     /// peer can confirm a claim for more.

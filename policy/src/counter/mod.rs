@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use once_cell::race::OnceBox;
 
-pub use cluster::{GrowthMark, Lease, LimitMode, NodeAllowance, OwnCell};
+pub use cluster::{GrowthMark, Lease, LimitMode, NodeAllowance, OwnCell, SealWitness};
 pub use id::{CounterId, CounterIdError};
 pub use limit_source::LimitSource;
 pub use table::CounterTable;

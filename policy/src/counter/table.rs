@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
-use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource};
+use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource, SealWitness};
 use crate::fair::FairRegistry;
 use crate::limit::{Enforcement, Limit};
 use crate::scope::ScopeKind;
@@ -174,6 +174,14 @@ impl CounterTable {
     pub fn set_unreachable_since(&self, since: Option<Timestamp>) {
         if let Some(tracker) = &self.tracker {
             tracker.set_unreachable_since(since);
+        }
+    }
+
+    /// Sets who records broken seals. Call this before the first [`Counter::seal`]. Only the first call has an
+    /// effect.
+    pub fn set_seal_witness(&self, witness: Arc<dyn SealWitness>) {
+        if let Some(tracker) = &self.tracker {
+            let _ = tracker.seal_witness.set(witness);
         }
     }
 

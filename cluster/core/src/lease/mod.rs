@@ -32,7 +32,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{Counter, CounterTable, LeaseDenial, LeaseNeed};
+use policy::{Counter, CounterTable, LeaseDenial, LeaseNeed, Unit};
 
 use self::known_claims::KnownClaims;
 use self::ledger_copy::LedgerCopy;
@@ -149,6 +149,9 @@ pub enum LeaseEffect {
     ReadLedger(Option<LedgerCursor>),
     /// Replace the lease state that is saved on disk.
     Save(SavedLeases),
+    /// Write down the usage of these leased counters, so that the next process can settle their leases
+    /// after a crash.
+    Seal(Vec<Arc<Counter>>),
 }
 
 /// Identifies a call to the store.
@@ -362,7 +365,7 @@ impl Leases {
     fn activate(&mut self, counter: &Arc<Counter>, now: Now) -> &mut OwnLease {
         let entry = self.own.entry(Arc::clone(counter.text()));
         let lease = entry.or_insert_with(|| OwnLease::new(Arc::clone(counter), now.mono));
-        lease.active_at = now.mono;
+        (lease.active_at, lease.needs_seal) = (now.mono, true);
         lease
     }
 
@@ -447,7 +450,12 @@ impl Leases {
     /// Queues the leases that need renewal, are too large or are not stored yet, and removes the returned ones.
     fn sweep(&mut self, now: Now) {
         let has_store = !self.router.store_is_away || self.router.relay.is_some();
+        let mut unsealed = Vec::new();
         self.own.retain(|counter, lease| {
+            if std::mem::take(&mut lease.needs_seal) && lease.counter.id().unit != Unit::Concurrent
+            {
+                unsealed.push(Arc::clone(&lease.counter));
+            }
             let is_due = lease.needs_renewal(now) || lease.is_oversized(now);
             if is_due || has_store && !lease.is_stored {
                 self.due.insert(Arc::clone(counter));
@@ -458,6 +466,9 @@ impl Leases {
             }
             !is_returned
         });
+        if !unsealed.is_empty() {
+            self.effects.push(LeaseEffect::Seal(unsealed));
+        }
         self.known.sweep(now);
         self.has_unstored = has_store && self.known.unstored().next().is_some();
         if self.saved.members != self.router.members() {

@@ -72,6 +72,8 @@ pub(super) struct OwnLease {
     /// The leases of other processes, as of the last request.
     pub(super) others: Vec<OpenLease>,
     pub(super) active_at: Duration,
+    /// True if the lease was used or renewed since its usage was last sealed.
+    pub(super) needs_seal: bool,
     renewed_at: Duration,
     /// When `lease.settled` was read; `None` before the first claim.
     measured_at: Option<Duration>,
@@ -92,6 +94,7 @@ impl OwnLease {
             refill_at: None,
             others: Vec::new(),
             active_at: now,
+            needs_seal: false,
             renewed_at: now,
             measured_at: None,
             contended_until: Duration::ZERO,
@@ -339,6 +342,7 @@ impl OwnLease {
         let spare = self.lease.amount.saturating_sub(request.needed);
         self.refill_at = (spare > 0).then_some(spare / 2);
         self.renewed_at = now.mono;
+        self.needs_seal |= self.claimed > 0;
         self.others.clone_from(&grant.others);
     }
 }

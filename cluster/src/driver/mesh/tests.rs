@@ -56,11 +56,14 @@ pub(in crate::driver) fn parts(
     let entities = EntityLog::open(Arc::clone(&store), AuditKey::keyless(), dir.path()).unwrap();
     let (replies, answers) = mpsc::channel(64);
     let keys = keys_of(&config).unwrap();
+    let counters = Arc::new(CounterTable::tracking());
     let started = LeaseDriver::start(
         store.clone(),
         clock.clone(),
         dir.path(),
         config.leases.timeout,
+        me,
+        &counters,
     );
     let (leases, lease_client) = started.unwrap();
     let store_worker = StoreWorkerConfig {
@@ -82,7 +85,7 @@ pub(in crate::driver) fn parts(
         config,
         me,
         keys,
-        counters: Arc::new(CounterTable::tracking()),
+        counters,
         clock,
         entities,
         data_dir: dir.path().to_owned(),

@@ -45,7 +45,7 @@ impl SharedList {
         revision: u64,
     ) -> Result<ListDifference, StoreError> {
         let mut own = own.into_shards();
-        // Shard 0 is always written, which tells a list without budgets from a store without a list.
+        // Shard 0 is always written, and last, so it shows that the store has a complete list.
         let shards = BTreeSet::from_iter(own.keys().chain(stored.keys()).copied().chain([0]));
         let (mut missing, mut to_write, mut digests) =
             (NewBudgets::new(), BTreeMap::new(), BTreeMap::new());
@@ -62,7 +62,7 @@ impl SharedList {
             let written = self.digests.get(&shard).copied().unwrap_or(empty);
             let has_changed_here = self.revision.is_some() && written != digest;
             // The first list is written at an upgrade, which must not change any count.
-            if !stored.is_empty() && !has_changed_here {
+            if stored.contains_key(&0) && !has_changed_here {
                 let json = store.budget_shard(shard)?;
                 let listed = json.and_then(|json| BudgetList::from_json(json.as_bytes()).ok());
                 missing.extend(list.new_since(&listed.unwrap_or_default()));
@@ -83,7 +83,7 @@ impl SharedList {
         store: &PostgresStore,
         difference: ListDifference,
     ) -> Result<(), StoreError> {
-        for (shard, list) in difference.to_write {
+        for (shard, list) in difference.to_write.into_iter().rev() {
             store.write_budget_shard(shard, difference.next.digests[&shard], &list.to_json())?;
         }
         *self = difference.next;

@@ -136,12 +136,16 @@ impl Counter {
         })
     }
 
-    /// Returns true if the lease does not cover what was just reserved.
+    /// Returns true if the lease does not cover what was just reserved. Otherwise breaks the counter's seal.
     #[inline]
     pub(in crate::counter) fn exceeds_lease(&self, bound: Bound, now: Timestamp) -> bool {
         self.is_leased(bound) && {
             fence(Ordering::SeqCst);
-            self.own_total(now) > self.lease_ceiling(bound.amount, now)
+            let exceeds = self.own_total(now) > self.lease_ceiling(bound.amount, now);
+            if !exceeds {
+                self.break_seal();
+            }
+            exceeds
         }
     }
 }

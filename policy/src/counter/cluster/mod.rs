@@ -12,6 +12,7 @@ mod growth;
 mod lease;
 mod reach;
 mod room;
+mod seal;
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -21,6 +22,7 @@ use arc_swap::ArcSwapOption;
 use self::growth::Growth;
 pub use self::growth::GrowthMark;
 pub use self::lease::Lease;
+pub use self::seal::SealWitness;
 use super::change_tracker::TrackerHandle;
 use super::remote::RemoteUsage;
 use super::sliding::RemoteWindow;
@@ -91,6 +93,8 @@ pub(super) struct ClusterState {
     growth: Growth,
     /// What this process may use of a strict limit.
     lease: ArcSwapOption<Lease>,
+    /// The number of the unbroken seal on this process's usage of its lease; 0 if there is none.
+    seal: AtomicU64,
     /// When an edge site last heard the fleet's usage from its hub, in milliseconds since 1970.
     fleet_usage_at: AtomicU64,
     /// The largest observed overshoot.
@@ -169,6 +173,7 @@ impl Default for ClusterState {
             trigger: AtomicU64::new(u64::MAX),
             growth: Growth::default(),
             lease: ArcSwapOption::empty(),
+            seal: AtomicU64::new(0),
             fleet_usage_at: AtomicU64::new(0),
             overshoot: AtomicU64::new(0),
             overshoot_until: AtomicU64::new(0),

@@ -204,6 +204,7 @@ impl World {
                     self.send_to_node(node, LeaseInput::Ledger(result));
                 }
                 LeaseEffect::Save(saved) => self.hub.nodes[node].disk = saved,
+                LeaseEffect::Seal(_) => {}
             }
         }
     }

@@ -49,6 +49,8 @@ impl World {
                 self.wake(node, process_id, number);
             }
             LeaseEffect::Save(saved) => self.nodes[node].saved_leases = saved,
+            // Simulated crashes lose the page cache, and with it the seals.
+            LeaseEffect::Seal(_) => {}
             effect => {
                 let delay = match self.health {
                     // Statements can overtake each other, as after a timeout.

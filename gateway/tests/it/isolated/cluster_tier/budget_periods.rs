@@ -1,10 +1,15 @@
 //! Prepaid credit and budgets in a time zone, shared by the nodes of a cluster.
 
+use std::time::Duration;
+
+use serde_json::json;
+
 use super::Check;
 use super::restarts::roll;
 use super::windows::timed_fleet;
 use crate::harness::client::{Connection, chat};
 use crate::harness::conf::{KEY, key, model};
+use crate::harness::pressure::{Pressure, count};
 use crate::harness::{Conf, Upstream, eventually};
 use crate::isolated::harness::fleet::{Fleet, Plan, WHOLE};
 
@@ -52,7 +57,7 @@ fn an_opening_balance_counts_on_all_nodes() {
     // Another node corrects the first amount.
     for (node, amount) in fleet.nodes.iter().zip(["0.011", "0.009"]) {
         for budget in node.standing("demo") {
-            let body = serde_json::json!({"limit": budget["id"], "amount_usd": amount});
+            let body = json!({"limit": budget["id"], "amount_usd": amount});
             let response = node.call("POST", "/api/limits/opening-balance", &body);
             assert_eq!(response.status(), 200, "{}", response.text());
         }
@@ -136,4 +141,65 @@ fn all_nodes_count_the_requests_that_ran_in_a_crash() {
     await_used(&fleet, "0.001");
     let audit = fleet.nodes[1].shown("/api/cluster/audit");
     assert_eq!(audit["explained"], true, "{audit}");
+}
+
+/// Starts a fleet whose budget pays for four requests.
+fn fleet_with_budget() -> (Upstream, Fleet) {
+    let budget = "budgets: [{limit_usd: 0.004, every: 1Y}]";
+    let (_, provider, fleet) = timed_fleet(budget.to_owned(), &[]);
+    (provider, fleet)
+}
+
+#[test]
+fn a_rollback_on_nodes_without_volumes_loses_no_spend() {
+    let _check = Check::begin("budget rollback");
+    let (provider, mut fleet) = fleet_with_budget();
+    let released = fleet.conf_of(0);
+    let mut edited = released.clone();
+    edited.keys = released
+        .keys
+        .replace("limit_usd: 0.004,", "limit_usd: 0.004, name: edited,");
+    assert_ne!(edited.keys, released.keys);
+    // Only the first node gets the release, and the others keep the earlier budget throughout.
+    for conf in [&edited, &released] {
+        let node = &mut fleet.nodes[0];
+        assert_eq!([(); 2].map(|()| node.ask(&chat(5)).status()), [200; 2]);
+        node.process.signal("TERM");
+        node.process.wait(WHOLE).expect("it ends");
+        std::fs::remove_dir_all(node.folder().join("data")).unwrap();
+        node.write_conf(conf);
+        node.start_again();
+    }
+    await_used(&fleet, "0.004");
+    assert_eq!(fleet.nodes[0].ask(&chat(5)).status(), 429);
+    assert_eq!(provider.count(), 4);
+}
+
+#[test]
+fn a_spent_budget_serves_nothing_while_it_is_edited() {
+    let _check = Check::begin("budget edits");
+    let (provider, fleet) = fleet_with_budget();
+    let key_with = |name: &str| {
+        let budgets = [json!({"limit_usd": 0.004, "every": "1Y", "name": name})];
+        json!({"name": "app", "providers": [{"name": "openai"}], "budgets": budgets})
+    };
+    let ask = chat(5).bearer(&fleet.nodes[0].made_key(&key_with("first")));
+    assert_eq!(
+        [(); 4].map(|()| fleet.nodes[0].ask(&ask).status()),
+        [200; 4]
+    );
+    eventually("all nodes have the spend", || {
+        let mut budgets = fleet.nodes.iter().flat_map(|node| node.standing("app"));
+        budgets
+            .all(|budget| budget["used"] == "0.004")
+            .then_some(())
+    });
+    let targets = Vec::from_iter(fleet.nodes.iter().map(|node| node.data));
+    let burst = Pressure::start(&targets, &ask, Duration::from_millis(2));
+    for name in ["second", "third", "fourth"] {
+        let edit = fleet.nodes[0].call("PUT", "/api/virtual-keys/app", &key_with(name));
+        assert_eq!(edit.status(), 200, "{}", edit.text());
+    }
+    assert!(count(&burst.stop(), 429) > 0);
+    assert_eq!(provider.count(), 4);
 }

@@ -151,3 +151,48 @@ fn nodes_that_all_restart_without_postgres_lease_from_each_other() {
     assert_eq!(served(&fleet.nodes[0], 40), 30);
     fleet.database.server.resume();
 }
+
+#[test]
+fn a_node_that_returns_settles_the_leases_whose_use_is_certain() {
+    let _check = Check::begin("strict");
+    let limit = "rate_limits: [{requests: 10000, every: 1d, enforcement: strict}]";
+    let mut fleet = Fleet::start(1, Plan::limited(limit));
+    let (database, node) = (&fleet.database, &mut fleet.nodes[0]);
+    // Returns the lines about seals that the node's processes have written.
+    let seals = |node: &Node| {
+        let files = std::fs::read_dir(node.folder().join("data"))
+            .unwrap()
+            .flatten();
+        let files = files.filter(|file| {
+            file.file_name()
+                .to_string_lossy()
+                .starts_with("lease-seals")
+        });
+        String::from_iter(files.flat_map(|file| std::fs::read_to_string(file.path())))
+    };
+    assert_eq!(served(node, 1), 1);
+    eventually("the usage is sealed", || {
+        seals(node).contains("sealed").then_some(())
+    });
+    assert_eq!(served(node, 40), 40);
+    eventually(
+        "a request has broken the seal, and the usage is sealed again",
+        || {
+            let text = seals(node);
+            let last = text.lines().last()?;
+            (text.contains("broken") && last.contains(r#""held":0"#)).then_some(())
+        },
+    );
+    node.process.kill();
+    let ledger = || {
+        let sums = "SELECT sum(leased), sum((SELECT sum(part) FROM unnest(settled) AS part)) FROM limit_lease";
+        database.rows(sums).trim().to_owned()
+    };
+    assert!(!ledger().starts_with("0|"), "{}", ledger());
+    // This spares the test the wait until the lease counts as stranded.
+    database.rows("UPDATE limit_lease SET renewed_at = renewed_at - interval '1 minute'");
+    node.start_again();
+    eventually("only the usage counts", || {
+        (ledger() == "0|41").then_some(())
+    });
+}

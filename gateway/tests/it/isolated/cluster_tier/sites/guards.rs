@@ -301,3 +301,30 @@ fn a_team_that_leaves_the_scope_takes_its_keys_and_its_lease_along() {
         (hub.rows("SELECT sum(leased) FROM limit_lease") == "0").then_some(())
     });
 }
+
+#[test]
+fn a_site_reads_only_the_usage_of_its_scope() {
+    let hub = Hub::start(1);
+    let Caller(mut client, runtime) = Caller::new(&hub, &hub.create(""));
+    for key in [KEY, OTHER_KEY] {
+        assert_eq!(ask(hub.node(), key, "cent").status(), 200);
+    }
+    eventually("the store has the spend", || {
+        (hub.fleet.database.usage().records == 2).then_some(())
+    });
+    let mut query = |counters: &[&str]| {
+        let response = runtime.block_on(client.query(wire::QueryRequest {
+            installation: 1,
+            counters: counters.iter().map(ToString::to_string).collect(),
+        }));
+        let usage = response.map_err(|status| status.code())?.into_inner().usage;
+        Ok(Vec::from_iter(
+            usage.into_iter().map(|usage| (usage.counter, usage.amount)),
+        ))
+    };
+    assert_eq!(
+        query(&[OFFICE, "no counter", BUDGET]),
+        Ok(vec![(BUDGET.to_owned(), USD / 100)])
+    );
+    assert_eq!(query(&[BUDGET; 513]), Err(Code::InvalidArgument));
+}

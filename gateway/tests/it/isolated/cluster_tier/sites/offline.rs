@@ -111,3 +111,37 @@ fn after_offline_for_a_site_serves_local_models_or_nothing() {
         }
     }
 }
+
+#[test]
+fn a_restore_keeps_what_the_hub_has_sent() {
+    let hub = Hub::start(1);
+    let key = |name| new_key(hub.node(), name, "--allow openai");
+    let (narrowed, deleted) = (key("narrowed"), key("deleted"));
+    let mut site = hub.site(20, "");
+    site.printed("backup snapshot.db");
+    let body = json!({"name": "narrowed", "team": "factory", "providers": [{"name": "local"}]});
+    assert_eq!(
+        hub.node()
+            .call("PUT", "/api/virtual-keys/narrowed", &body)
+            .status(),
+        200
+    );
+    assert!(
+        hub.node()
+            .admin("DELETE", "/api/virtual-keys/deleted")
+            .status()
+            < 300
+    );
+    let added = key("added");
+    let is_served = |site: &Node| {
+        [&narrowed, &deleted, &added].map(|key| ask(site, key, "gift").status() == 200)
+    };
+    eventually("the site has the changes", || {
+        (is_served(&site) == [false, false, true]).then_some(())
+    });
+    hub.cable.set(State::Cut);
+    stop(&mut site);
+    site.printed("restore snapshot.db --undelete");
+    site.start_again();
+    assert_eq!(is_served(&site), [false, false, true]);
+}

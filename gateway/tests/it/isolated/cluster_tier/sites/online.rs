@@ -5,6 +5,8 @@ use crate::harness::client;
 use crate::harness::command::assert_contains;
 use crate::harness::conf::OPENAI_SECRET;
 use crate::harness::node::number;
+use crate::harness::pressure::{Pressure, count};
+use crate::isolated::harness::cable::State;
 use crate::isolated::harness::tinyproxy::Tinyproxy;
 
 #[test]
@@ -134,4 +136,31 @@ fn a_site_applies_access_profiles_and_guardrails() {
     body["messages"][0]["content"] = "anna@example.com".into();
     let refused = site.ask(&Ask::post("/v1/chat/completions", &body).bearer(&key));
     assert_contains(&refused.text(), &["guardrail_blocked"]);
+}
+
+#[test]
+fn a_burst_does_not_spend_what_the_hub_has_spent() {
+    let hub = Hub::start(1);
+    let users = json!({"trusted_from": ["*"], "budgets": [{"limit_usd": 1, "every": "1Y"}]});
+    let mut conf = hub.fleet.conf_of(0);
+    let governance = format!("governance: {{users: {users}, ");
+    conf.more = conf.more.replace("governance: {", &governance);
+    hub.node().write_conf(&conf);
+    assert_eq!(hub.node().admin("POST", "/api/reload").status(), 200);
+    let site = hub.site(20, "");
+    let of = |user, cents| request(KEY, "cent", cents).header("x-tyr-user", user);
+    assert_eq!(hub.node().ask(&of("ann", 100)).status(), 200);
+    eventually("the store has the spend", || {
+        (hub.fleet.database.usage().records == 1).then_some(())
+    });
+    let served = |user| {
+        let heard = Pressure::start(&[site.data; 8], &of(user, 25), Duration::ZERO).after(16);
+        count(&heard, 200)
+    };
+    assert_eq!([served("ann"), served("bob")], [0, 4]);
+
+    // A silent link delays a request only briefly.
+    hub.cable.set(State::Cut);
+    assert_eq!(site.ask(&of("cy", 25)).status(), 200);
+    assert_eq!(site.shown("/readyz")["degraded"], json!([]));
 }
