@@ -143,7 +143,7 @@ fn stranded(api: &Api, cluster: &ClusterResponse) -> Markup {
     let nodes = BTreeSet::from_iter(leases.map(|lease| &lease.node));
     html! {
         div #stranded { (table("Stranded leases", &["Limit", "Failed node", "Amount"], rows)) }
-        p { "These amounts count as used, until their node returns or is forgotten with " code { "tyr cluster forget NODE" } "." }
+        p { "These amounts count as used. A node that returns releases what it has certainly not spent. To release the rest, run " code { "tyr cluster forget NODE" } "." }
         @if api.me.may("cluster:run") {
             form.filters method="post" action="/cluster/forget" {
                 @for node in nodes {
