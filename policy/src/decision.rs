@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admit::{ClaimNeed, LeaseShortfall};
-use crate::counter::CounterId;
+use crate::counter::{Counter, CounterId};
 use crate::fair::{TenantShare, UnmetDemand};
 use crate::limit::{Enforcement, LimitQueue, OnTight};
 use crate::money::NanoUsd;
@@ -75,6 +75,10 @@ pub struct Rejection {
     pub on_tight: OnTight,
     /// The queue in which requests wait for room; `None` if they are refused at once.
     pub queue: Option<LimitQueue>,
+    /// The limit's counter, if the limit has a queue.
+    pub queued_counter: Option<CounterRef>,
+    /// True if the limit has room for this request, but keeps it for requests that have waited longer.
+    pub is_behind_queue: bool,
     /// For a strict limit of tokens or money: the largest `max_tokens` with
     /// which the request fits what is left now.
     pub max_tokens_left: Option<u64>,
@@ -108,6 +112,18 @@ pub struct Rejection {
     /// When the whole limit is available again, if no other request arrives.
     pub resets_at: Timestamp,
 }
+
+/// A counter that is compared by its identity.
+#[derive(Clone, Debug)]
+pub struct CounterRef(pub(crate) Arc<Counter>);
+
+impl PartialEq for CounterRef {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.id() == other.0.id()
+    }
+}
+
+impl Eq for CounterRef {}
 
 impl AdmissionDecision {
     /// Converts the decision to a `Result`.
@@ -175,7 +191,7 @@ impl Rejection {
     /// Returns true if the request may be admitted after a wait of at most `time`.
     #[must_use]
     pub fn can_pass_within(&self, time: Duration) -> bool {
-        if self.unit == Unit::Concurrent || self.is_due_to_reservations() {
+        if self.unit == Unit::Concurrent || self.is_behind_queue || self.is_due_to_reservations() {
             return true;
         }
         // Running requests return what they do not use to their tenant's share.
@@ -363,7 +379,12 @@ impl fmt::Display for Rejection {
         let left = self.limit.saturating_sub(taken);
         let noun = self.noun();
         let needed = self.needed();
-        if self.is_due_to_reservations() {
+        if self.is_behind_queue {
+            write!(
+                f,
+                "the rest of the {noun} is kept for requests that have waited longer"
+            )?;
+        } else if self.is_due_to_reservations() {
             let needed = self.plain(needed);
             write!(
                 f,

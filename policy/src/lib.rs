@@ -39,6 +39,7 @@ mod node_refusal;
 mod passthrough;
 mod predictor;
 mod price;
+mod queue;
 mod reservation;
 mod retry;
 mod rfc3339;
@@ -61,8 +62,8 @@ mod window;
 
 pub use admit::{
     AdmissionPreview, AdmissionState, Candidate, ClaimNeed, ClaimOutcome, ClaimState, LeaseDenial,
-    LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck, MAX_CLAIM_WAIT, admit, admit_after,
-    check_limits, is_near_strict_limit, preview, preview_lowered_output, readmit,
+    LeaseDenials, LeaseNeed, LeaseShortfall, LimitCheck, admit, admit_after, check_limits,
+    is_near_strict_limit, preview, preview_lowered_output, readmit,
 };
 pub use applicable_scopes::{budgets_of_request, model_selectors, scopes_of_key};
 pub use backoff::Backoff;
@@ -72,9 +73,10 @@ pub use capability::{Capabilities, Capability};
 pub use container_sessions::CONTAINER_SESSION_MINUTES;
 pub use counter::{
     Cell, Charge, Counter, CounterId, CounterIdError, CounterTable, GrowthMark, Lease, LimitMode,
-    LimitSource, NodeAllowance, OwnCell, SealWitness,
+    LimitSource, MAX_STANDING_CLAIMS, NodeAllowance, NodeClaims, OwnCell, RecentService,
+    SealWitness, Seniority, StandingClaim,
 };
-pub use decision::{AdmissionDecision, Admitted, Rejection, RejectionKind};
+pub use decision::{AdmissionDecision, Admitted, CounterRef, Rejection, RejectionKind};
 pub use demand::{ActualUsage, Ceiling, Demand, KnownPrefix};
 pub use fair::{
     DemandReport, FairBalancer, MAX_TENANTS, QuotaLevel, QuotaLevels, QuotaSource, Tenant,
@@ -95,6 +97,7 @@ pub use price::{
     BillingUnit, Buckets, PartialPrice, PartialRateTable, PartialRates, PerMillion, Price,
     PriceMultiplier, PriceTermsRef, Quote, RateTable, Rates, Usage, is_completion_window,
 };
+pub use queue::{QueueCaller, QueueEvent, QueueTable, QueueTicket, Wait, WaitCause};
 pub use reservation::{Reservation, TightestLimits};
 pub use retry::{
     FailedAttempt, Fault, RetryAction, RetryPolicy, RetryRule, RetryRuleError, StatusRange,

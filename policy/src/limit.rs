@@ -41,16 +41,19 @@ pub struct LimitQueue {
     pub timeout: Duration,
     /// Replaces `timeout` while only the reservations of running requests are in the way.
     pub timeout_for_reservations: Duration,
+    /// True if all later requests leave room for a waiting one. Otherwise only those of its own key do.
+    pub delays_other_keys: bool,
 }
 
 impl LimitQueue {
-    /// Creates a queue with the same timeout for every cause of a wait.
+    /// Creates a queue for all keys, with the same timeout for every cause of a wait.
     #[must_use]
     pub const fn new(max: u32, timeout: Duration) -> Self {
         Self {
             max,
             timeout,
             timeout_for_reservations: timeout,
+            delays_other_keys: true,
         }
     }
 }

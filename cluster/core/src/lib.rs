@@ -44,7 +44,7 @@ mod wait_list;
 mod wire_cell;
 
 pub use self::core::{
-    ClaimInput, ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, Now, STEP_MS,
-    StoreReply, StoreRequest, TICK, is_ahead,
+    ClaimInput, ClusterEvent, Command, Core, CoreConfig, Diagnosis, Effect, Input, MIN_CLAIM_WAIT,
+    Now, STEP_MS, StoreReply, StoreRequest, TICK, is_ahead,
 };
 pub use self::own_usage::own_usage;

@@ -42,6 +42,9 @@ pub const CAPABILITIES: u64 =
 /// Most added claims in one frame.
 pub const BATCH_CLAIMS: usize = 128;
 
+/// The most queues whose standing claims one frame has.
+pub(crate) const BATCH_QUEUES: usize = 32;
+
 /// Most cells in one batch.
 pub const BATCH_CELLS: usize = 2_000;
 
@@ -141,6 +144,15 @@ pub struct ClaimUpdate {
     pub(crate) ended: Vec<u64>,
     /// Acknowledges the receiver's claims up to this stamp; 0 acknowledges nothing.
     pub(crate) answered: u64,
+    /// The standing claims of the sender's queues that have changed, or that it repeats.
+    pub(crate) queues: Vec<QueueClaims>,
+}
+
+/// All standing claims of one node on one limit. They replace the earlier ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueClaims {
+    pub(crate) counter: Arc<str>,
+    pub(crate) claims: policy::NodeClaims,
 }
 
 /// What one waiting request needs of eventual limits.

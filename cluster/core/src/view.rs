@@ -188,6 +188,8 @@ pub enum DegradedReason {
     OutdatedNodes { nodes: Vec<String> },
     /// Nodes with this cluster's secret use another database, so they are refused as members.
     OtherDatabase { nodes: Vec<String> },
+    /// This node keeps admitting requests before all peers have confirmed them.
+    UnconfirmedAdmissions,
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
     /// This node has reached its limit of cells or origins, so some usage of other processes does not count.
@@ -236,7 +238,7 @@ pub struct ClusterStats {
     pub leases: LeaseStats,
     /// Claims that requests of this node have waited for.
     pub claims: u64,
-    /// Claims that were decided without all peers after a timeout, or ignored because there were too many.
+    /// Claims that were decided without the replies of all linked peers, or ignored because there were too many.
     pub claims_unconfirmed: u64,
     pub cells_sent: u64,
     pub cells_received: u64,
@@ -314,6 +316,7 @@ impl DegradedReason {
             | Self::KeyTaken { .. }
             | Self::KeyShared { .. }
             | Self::Isolated
+            | Self::UnconfirmedAdmissions
             | Self::Discovery
             | Self::BoundReached { .. }
             | Self::TooManyCells => &[],
@@ -332,6 +335,7 @@ impl DegradedReason {
             Self::KeyShared { .. } => "key_shared",
             Self::ConfigurationMismatch { .. } => "configuration_mismatch",
             Self::Partition { .. } => "partition",
+            Self::UnconfirmedAdmissions => "unconfirmed_admissions",
             Self::Isolated => "isolated",
             Self::ForeignHeartbeats { .. } => "foreign_heartbeats",
             Self::OutdatedNodes { .. } => "outdated_nodes",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_core::ClaimInput;
+use cluster_core::{ClaimInput, MIN_CLAIM_WAIT};
 use policy::{ClaimNeed, ClaimOutcome};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -28,6 +28,7 @@ type Waker = oneshot::Sender<ClaimOutcome>;
 pub struct ClaimClient {
     inputs: mpsc::Sender<(ClaimInput, Option<Waker>)>,
     last_id: Arc<AtomicU64>,
+    timeout_ms: Arc<AtomicU64>,
 }
 
 /// A claim in progress, which keeps other requests from taking the claimed amounts. Drop it right
@@ -42,9 +43,16 @@ pub struct ClaimTicket<'a> {
 pub(crate) struct ClaimDriver {
     inputs: mpsc::Receiver<(ClaimInput, Option<Waker>)>,
     wakers: HashMap<u64, Waker>,
+    timeout_ms: Arc<AtomicU64>,
 }
 
 impl ClaimClient {
+    /// Returns how long one admission may wait for its claims. It follows the round trips to the peers.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.load(Ordering::Relaxed)).max(MIN_CLAIM_WAIT)
+    }
+
     /// Asks the peers to confirm what a request needs of eventual limits, and waits for the outcome. Cancel
     /// safe.
     pub async fn wait(
@@ -66,7 +74,10 @@ impl ClaimClient {
                 // The process was paused, so its view of usage is outdated. Keep waiting while the
                 // cluster thread claims again.
                 Err(_) if deadline.elapsed() >= PAUSE => {}
-                _ => return (ClaimOutcome::Unanswered, ticket),
+                _ => {
+                    let _ = self.inputs.try_send((ClaimInput::Unanswered, None));
+                    return (ClaimOutcome::Unanswered, ticket);
+                }
             }
         }
     }
@@ -88,9 +99,19 @@ impl ClaimDriver {
         let client = ClaimClient {
             inputs: sender,
             last_id: Arc::default(),
+            timeout_ms: Arc::default(),
         };
-        let wakers = HashMap::new();
-        (Self { inputs, wakers }, client)
+        let driver = Self {
+            inputs,
+            wakers: HashMap::new(),
+            timeout_ms: Arc::clone(&client.timeout_ms),
+        };
+        (driver, client)
+    }
+
+    pub(super) fn set_timeout(&self, timeout: Duration) {
+        let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        self.timeout_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Waits for the next input. Cancel safe.
@@ -126,7 +147,10 @@ mod tests {
                 (outcome, began.elapsed()),
                 (ClaimOutcome::Unanswered, waits)
             );
-            drop(driver);
+            if let Some(mut driver) = driver {
+                driver.next().await;
+                assert!(matches!(driver.next().await, Some(ClaimInput::Unanswered)));
+            }
         }
     }
 

@@ -39,7 +39,7 @@ const COUNTERS: [(&str, Figure, &str); 15] = [
     ("tyr_cluster_gaps_total", |figures| figures.gaps, "Gaps in the messages of other nodes. The lost messages are requested again."),
     ("tyr_cluster_revisions_too_large_total", |figures| figures.revisions_too_large, "Changes of entities that are too large for a connection. Other nodes read them from the store."),
     ("tyr_cluster_claims_total", |figures| figures.claims, "Times that a request has waited for other nodes to confirm its claim to an eventual limit."),
-    ("tyr_cluster_claims_unconfirmed_total", |figures| figures.claims_unconfirmed, "Claims that were not confirmed, because they had waited 500 ms or too many were open. The node used the usage it knew."),
+    ("tyr_cluster_claims_unconfirmed_total", |figures| figures.claims_unconfirmed, "Claims that were decided without the reply of a connected peer, because it was too slow or too many were open. The node used the usage it knew."),
     ("tyr_cluster_lease_waits_total", |figures| figures.leases.waits, "Times that a request has waited for a lease."),
     ("tyr_cluster_lease_failures_total", |figures| figures.leases.failures, "Waits for a lease that ended without a response from the store or the other nodes."),
     ("tyr_cluster_lease_transactions_total", |figures| figures.leases.calls, "Transactions in the store that take, renew or return leases."),

@@ -47,6 +47,8 @@ pub enum Degraded {
     DatabaseInUse,
     /// The cluster has reached a built-in size limit, and ignores what exceeds it.
     BoundReached,
+    /// This node keeps admitting requests that a slow peer has not confirmed.
+    UnconfirmedAdmissions,
     /// The clock of a node is off.
     ClockSkew,
     /// The other nodes have more counters than this node can keep.
@@ -65,7 +67,7 @@ pub enum Degraded {
 
 impl Degraded {
     /// All reasons, in the order in which they are listed.
-    pub const ALL: [Degraded; 25] = [
+    pub const ALL: [Degraded; 26] = [
         Degraded::Store,
         Degraded::StoreDamaged,
         Degraded::UsageFile,
@@ -84,6 +86,7 @@ impl Degraded {
         Degraded::OtherDatabase,
         Degraded::DatabaseInUse,
         Degraded::BoundReached,
+        Degraded::UnconfirmedAdmissions,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -94,7 +97,7 @@ impl Degraded {
     ];
 
     /// The reasons that are derived from the cluster's view, and not set by the node itself.
-    pub const OF_CLUSTER: [Degraded; 15] = [
+    pub const OF_CLUSTER: [Degraded; 16] = [
         Degraded::Peers,
         Degraded::StreamsBlocked,
         Degraded::NameTaken,
@@ -107,6 +110,7 @@ impl Degraded {
         Degraded::OutdatedNodes,
         Degraded::OtherDatabase,
         Degraded::BoundReached,
+        Degraded::UnconfirmedAdmissions,
         Degraded::ClockSkew,
         Degraded::TooManyCells,
         Degraded::Discovery,
@@ -133,6 +137,7 @@ impl Degraded {
             Degraded::OtherDatabase => "other_database",
             Degraded::DatabaseInUse => "database_in_use",
             Degraded::BoundReached => "bound_reached",
+            Degraded::UnconfirmedAdmissions => "unconfirmed_admissions",
             Degraded::ClockSkew => "clock_skew",
             Degraded::TooManyCells => "too_many_cells",
             Degraded::Discovery => "discovery",

@@ -9,17 +9,14 @@
 //! the peers confirm it, the second admission reserves the $8.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::take::{TEMPORARY_RETRY, unconfirmed_rejection};
+use crate::counter::Seniority;
 use crate::decision::Rejection;
 use crate::limit::Limit;
 use crate::limit::discount::Hold;
 use crate::scope::Unit;
 use crate::time::Timestamp;
-
-/// The longest that one admission waits for its peers.
-pub const MAX_CLAIM_WAIT: Duration = Duration::from_millis(500);
 
 /// The amount of one eventual limit that a request asks the other nodes to confirm. Such a claim is needed if
 /// the amount exceeds what this node may admit without asking.
@@ -59,6 +56,8 @@ pub enum ClaimOutcome {
 /// The outcomes of the claims that one admission has made so far.
 #[derive(Debug, Default)]
 pub struct ClaimState {
+    /// Decides which standing claims of waiting requests are ahead; `None` until this request has waited.
+    pub seniority: Option<Seniority>,
     confirmed: Vec<ClaimNeed>,
     /// What older claims left of the limits on which the latest confirmed claim has met some.
     contended: Vec<(Arc<str>, u64)>,

@@ -27,7 +27,7 @@ use crate::snapshot::Snapshot;
 use crate::standing::Standing;
 use crate::time::Timestamp;
 use crate::virtual_key::VirtualKey;
-pub use claim::{ClaimNeed, ClaimOutcome, ClaimState, MAX_CLAIM_WAIT};
+pub use claim::{ClaimNeed, ClaimOutcome, ClaimState};
 pub use lease::{LeaseDenial, LeaseDenials, LeaseNeed, LeaseShortfall};
 pub use preview::{AdmissionPreview, preview, preview_lowered_output};
 use take::{force_limits, preview_rejection};

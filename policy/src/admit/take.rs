@@ -12,7 +12,7 @@ use super::claim::ClaimState;
 use super::lease::LeaseShortfall;
 use crate::applicable_scopes::ApplicableScope;
 use crate::counter::CounterReservation;
-use crate::decision::{Rejection, RejectionKind};
+use crate::decision::{CounterRef, Rejection, RejectionKind};
 use crate::demand::Demand;
 use crate::fair::{Caller, ShareClaim};
 use crate::limit::discount::Hold;
@@ -65,10 +65,12 @@ pub(crate) fn reserve_selected_limits<'a>(
             let claim = ShareClaim::new(limit, caller, demand, now);
             let allowance = limit.output_allowance(demand, || claims.left_by_peers(limit), now);
             let mut hold = limit.hold(demand, allowance, now);
+            let is_held_back = is_held_back(limit, caller.key, claims, hold.amount, now);
             let mut rejection = match &claim {
                 Some(claim) if claim.exceeds_share(now) => {
                     share_rejection(limit, claim, demand, hold.amount, now)
                 }
+                _ if is_held_back => queue_rejection(limit, demand, hold.amount, now),
                 _ => match reserve_limit(limit, demand, &mut hold, now) {
                     Ok(reservation) => {
                         let Some(left) = claims.denial(limit, hold.amount) else {
@@ -87,7 +89,7 @@ pub(crate) fn reserve_selected_limits<'a>(
                     Err(amount) => reject(limit, demand, amount, now),
                 },
             };
-            if !limit.shadow && rejection.share.is_none() {
+            if !limit.shadow && rejection.share.is_none() && !is_held_back {
                 ask_for_lease(&mut rejection, limit, hold.amount, Some(*demand), now);
                 claims.ask_peers(&mut rejection, limit, &hold, now);
             }
@@ -104,6 +106,49 @@ pub(crate) fn reserve_selected_limits<'a>(
         }
     }
     Ok(reservations)
+}
+
+/// Returns true if a request for `amount` does not fit beside the waiting requests that are ahead of it. These
+/// hold back at most half of a rate limit, or of what a budget has left, so that they cannot stall the others.
+#[inline]
+fn is_held_back(
+    limit: &Limit,
+    key: &VirtualKey,
+    claims: &ClaimState,
+    amount: u64,
+    now: Timestamp,
+) -> bool {
+    let Some(queue) = &limit.queue else {
+        return false;
+    };
+    let only_key = (!queue.delays_other_keys).then_some(&*key.name);
+    let claimed = limit.counter().claimed_ahead(claims.seniority, only_key);
+    if claimed == 0 || amount == 0 {
+        return false;
+    }
+    let room = limit.counter().room(limit.bound(now), now);
+    let spent = match limit.id.unit {
+        Unit::Usd if !room.is_quota => limit.counter().level(now).used,
+        _ => 0,
+    };
+    let kept = claimed.min(room.amount.saturating_sub(spent).div_ceil(2));
+    amount.saturating_add(kept) > room.free
+}
+
+/// Builds the rejection for a request that must leave room for waiting ones.
+fn queue_rejection(limit: &Limit, demand: &Demand, amount: u64, now: Timestamp) -> Rejection {
+    let rejection = reject(limit, demand, amount, now);
+    if amount > rejection.remaining {
+        return rejection;
+    }
+    Rejection {
+        is_behind_queue: true,
+        max_tokens_left: None,
+        node_refusal: None,
+        remaining: 0,
+        retry_after: rejection.retry_after.max(TEMPORARY_RETRY),
+        ..rejection
+    }
 }
 
 /// Reserves `demand` on every limit of `scopes`, even beyond the limits.
@@ -345,6 +390,8 @@ fn refusal(
         enforcement: limit.enforcement,
         on_tight: limit.on_tight,
         queue: limit.queue,
+        queued_counter: limit.queue.map(|_| CounterRef(Arc::clone(limit.counter()))),
+        is_behind_queue: false,
         max_tokens_left: None,
         shortfall: None,
         claim: Vec::new(),

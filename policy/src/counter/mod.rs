@@ -17,6 +17,7 @@ mod limit_source;
 mod period;
 mod remote;
 mod sliding;
+mod standing_claims;
 mod table;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +29,10 @@ use once_cell::race::OnceBox;
 pub use cluster::{GrowthMark, Lease, LimitMode, NodeAllowance, OwnCell, SealWitness};
 pub use id::{CounterId, CounterIdError};
 pub use limit_source::LimitSource;
+pub(crate) use standing_claims::FleetService;
+pub use standing_claims::{
+    MAX_STANDING_CLAIMS, NodeClaims, RecentService, Seniority, StandingClaim,
+};
 pub use table::CounterTable;
 
 use crate::fair::FairGate;
@@ -42,6 +47,7 @@ use eviction::EvictionGuard;
 use gauge::Gauge;
 use period::{PeriodCount, Periodic};
 use sliding::{Booked, Sliding};
+use standing_claims::StandingClaims;
 
 /// The retry delay for limits of requests in flight, where the end of a request
 /// cannot be predicted.
@@ -62,6 +68,8 @@ pub struct Counter {
     cluster: OnceBox<ClusterState>,
     /// What each team or key has used of its share, if the limit is divided into fair shares.
     pub(crate) fair_gate: OnceBox<FairGate>,
+    /// The room that waiting requests need.
+    standing_claims: OnceBox<StandingClaims>,
     /// The sum of the discounts: the parts of their worst cases that running requests have not reserved.
     pub(crate) discounts: Discounts,
     /// The last limit that admission compared with.
@@ -225,6 +233,7 @@ impl Counter {
             tracker_handle,
             cluster: OnceBox::new(),
             fair_gate: OnceBox::new(),
+            standing_claims: OnceBox::new(),
             discounts: Discounts::default(),
             last_bound: LastBound(AtomicU64::new(LastBound::NONE)),
             eviction: EvictionGuard::default(),

@@ -530,6 +530,38 @@ pub struct ClaimUpdate {
     /// the largest stamp that the sender has received over this link
     #[prost(fixed64, tag = "3")]
     pub answered: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub queues: ::prost::alloc::vec::Vec<QueueClaims>,
+}
+/// The first requests that wait for one limit at the sender, in the order of its queue.
+/// They replace the earlier ones, and expire unless they are repeated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueClaims {
+    #[prost(string, tag = "1")]
+    pub counter: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub claims: ::prost::alloc::vec::Vec<StandingClaim>,
+}
+/// The room that the first waiting request of a key needs, and what its team and key have received.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandingClaim {
+    #[prost(uint64, tag = "1")]
+    pub amount: u64,
+    #[prost(uint64, tag = "2")]
+    pub arrived_at_ms: u64,
+    /// empty if the key has none
+    #[prost(string, tag = "3")]
+    pub team: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub team_load: u64,
+    #[prost(uint64, tag = "5")]
+    pub team_served_at_ms: u64,
+    #[prost(string, tag = "6")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub key_load: u64,
+    #[prost(uint64, tag = "8")]
+    pub key_served_at_ms: u64,
 }
 /// What one waiting request needs.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -196,8 +196,31 @@ fn frame() -> impl Strategy<Value = Frame> {
         (origin(), any::<bool>()).prop_map(|(about, gone)| Frame::Verdict { about, gone }),
         Just(Frame::Drain),
         (any::<[u64; 4]>(), ".{0,20}").prop_map(|([stamp, amount, ended, answered], counter)| {
-            let amounts = vec![(counter.into(), amount)];
+            let counter: Arc<str> = counter.into();
+            let amounts = vec![(Arc::clone(&counter), amount)];
+            let service = |load, at| policy::RecentService {
+                load,
+                served_at: Timestamp(at),
+            };
+            let claim = |kind, team: &str| policy::StandingClaim {
+                ticket: 0,
+                amount,
+                arrived_at: Timestamp(stamp),
+                team: policy::Tenant {
+                    kind,
+                    name: team.into(),
+                },
+                of_team: service(ended, answered),
+                key: "key".into(),
+                of_key: service(answered, ended),
+            };
+            let claims = [
+                claim(policy::ScopeKind::Team, "team"),
+                claim(policy::ScopeKind::VirtualKey, "key"),
+            ]
+            .into();
             Frame::Claims(crate::message::ClaimUpdate {
+                queues: vec![crate::message::QueueClaims { counter, claims }],
                 added: vec![crate::message::RequestClaim { stamp, amounts }],
                 ended: vec![ended],
                 answered,

@@ -42,8 +42,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::cell_log_sync::CellLogSync;
-pub use self::claims::ClaimInput;
 use self::claims::Claims;
+pub use self::claims::{ClaimInput, MIN_CLAIM_WAIT};
 pub use self::clock::STEP_MS;
 use self::clock::{ClockSync, LEAP_MS};
 pub use self::counter_sync::cell_expiry::is_ahead;

@@ -235,6 +235,9 @@ impl Core {
             let missing = self.partition.missing_names().cloned().collect();
             reasons.push(DegradedReason::Partition { missing });
         }
+        if self.claims.unconfirmed.are_lasting(now.mono) {
+            reasons.push(DegradedReason::UnconfirmedAdmissions);
+        }
         if self.partition.is_isolated() {
             reasons.push(DegradedReason::Isolated);
         }

@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use policy::{
-    BaseConfig, Counter, CounterId, CounterTable, Enforcement, Limit, LimitCounter, LimitSource,
-    OnTight, Scope, ScopeKind, Snapshot, Team, Timestamp, Unit, VirtualKey, WindowKind,
+    BaseConfig, Counter, CounterId, CounterTable, Enforcement, Limit, LimitCounter, LimitQueue,
+    LimitSource, OnTight, Scope, ScopeKind, Snapshot, Team, Timestamp, Unit, VirtualKey,
+    WindowKind,
 };
 
 use super::rng::SimRng;
@@ -269,7 +270,7 @@ impl LimitSpec {
         !matches!(self.of, LimitOwner::Key(other) if other != key)
     }
 
-    fn limit(&self, table: &Arc<CounterTable>, fair: bool) -> Limit {
+    fn limit(&self, table: &Arc<CounterTable>, configured: &ConfiguredLimits) -> Limit {
         Limit {
             id: self.id(),
             amount: self.amount,
@@ -277,9 +278,9 @@ impl LimitSpec {
             models: None,
             counter: LimitCounter::new(table),
             shadow: false,
-            fair,
+            fair: configured.are_fair,
             count: policy::TokenCount::Uncached,
-            queue: None,
+            queue: configured.queue,
             on_tight: OnTight::Refuse,
             overridden: None,
         }
@@ -347,22 +348,24 @@ struct ConfiguredLimits {
     specs: Arc<Mutex<Vec<LimitSpec>>>,
     table: Weak<CounterTable>,
     are_fair: bool,
+    queue: Option<LimitQueue>,
 }
 
 impl LimitSource for ConfiguredLimits {
     fn limit(&self, id: &CounterId, _: Timestamp) -> Option<Limit> {
         let specs = self.specs.lock().expect("a run has one thread");
         let spec = specs.iter().find(|spec| spec.id() == *id)?;
-        Some(spec.limit(&self.table.upgrade()?, self.are_fair))
+        Some(spec.limit(&self.table.upgrade()?, self))
     }
 }
 
 impl Gateway {
-    pub(super) fn new(load: &Load, table: &Arc<CounterTable>) -> Self {
+    pub(super) fn new(load: &Load, queue_timeout: Duration, table: &Arc<CounterTable>) -> Self {
         let configured = ConfiguredLimits {
             specs: Arc::default(),
             table: Arc::downgrade(table),
             are_fair: !load.fair_weights.is_empty(),
+            queue: (!queue_timeout.is_zero()).then(|| LimitQueue::new(u32::MAX, queue_timeout)),
         };
         table.set_limit_source(Box::new(configured.clone()));
         Self::build(load, table, configured)
@@ -386,9 +389,7 @@ impl Gateway {
             .collect();
         let scope = |of: LimitOwner, kind, entity: &str| {
             let specs = load.limits.iter().filter(|spec| spec.of == of);
-            let limits: Vec<_> = specs
-                .map(|spec| spec.limit(table, configured.are_fair))
-                .collect();
+            let limits: Vec<_> = specs.map(|spec| spec.limit(table, &configured)).collect();
             Some(Arc::new(Scope {
                 kind,
                 entity: entity.into(),
@@ -398,7 +399,7 @@ impl Gateway {
         let limits = load
             .limits
             .iter()
-            .map(|spec| spec.limit(table, configured.are_fair))
+            .map(|spec| spec.limit(table, &configured))
             .collect();
         let mut parts = BaseConfig {
             providers: vec![fixture::provider()],
@@ -414,7 +415,12 @@ impl Gateway {
             global: scope(LimitOwner::Global, ScopeKind::Global, "global"),
             ..BaseConfig::default()
         };
-        for (key, weight) in load.fair_weights.iter().enumerate() {
+        let mut weights = load.fair_weights.clone();
+        // Keys share a team only for the sake of its limits.
+        if weights.is_empty() && load.limits.iter().all(|spec| spec.of != LimitOwner::Team) {
+            weights = vec![1; load.keys];
+        }
+        for (key, weight) in weights.iter().enumerate() {
             let team = Team {
                 name: key_name(key),
                 weight: *weight,
@@ -425,11 +431,7 @@ impl Gateway {
         // One more than requests come for: that of a probe.
         let keys = (0..=load.keys).map(|key| {
             let name = key_name(key);
-            let team = if key < load.fair_weights.len() {
-                &*name
-            } else {
-                "team"
-            };
+            let team = if key < weights.len() { &*name } else { "team" };
             virtual_key(
                 &name,
                 team,

@@ -12,9 +12,10 @@ use super::database::Client;
 use super::entity_replica::{EntityMap, EntityReplica};
 use super::ledger::LedgerReservation;
 use super::links::ProcessId;
-use super::load::{Gateway, Load, Request};
+use super::load::{Gateway, Request};
 use super::rng::SimRng;
-use super::world::{Admission, SimEvent};
+use super::scenario::Scenario;
+use super::world::{Admission, Queues, SimEvent};
 use crate::config::{LeaseConfig, PartitionPolicy, Task, TaskScope};
 use crate::core::{Core, CoreConfig, Now, StoreRequest};
 use crate::heartbeat::KnownNodes;
@@ -76,6 +77,7 @@ pub(super) struct Process {
     pub(super) open: BTreeMap<u64, OpenRequest>,
     /// Requests that wait for a lease, for a claim or in a queue.
     pub(super) admissions: BTreeMap<u64, Admission>,
+    pub(super) queues: Queues,
     /// Requests that have ended or were refused a moment ago, and when.
     pub(super) ended: VecDeque<(Duration, Request)>,
     /// True while the event that flushes its claims is on the agenda.
@@ -147,7 +149,7 @@ impl SimNode {
     /// Starts a process.
     pub(super) fn start(
         &mut self,
-        load: &Load,
+        scenario: &Scenario,
         nodes: usize,
         configured: usize,
         seed: u64,
@@ -161,7 +163,7 @@ impl SimNode {
             boot: self.last_boot,
         };
         let table = Arc::new(CounterTable::tracking());
-        let gateway = Gateway::new(load, &table);
+        let gateway = Gateway::new(&scenario.load, scenario.queue_timeout, &table);
         let begin = Now {
             mono: Duration::ZERO,
             wall: self.clock.wall(now),
@@ -185,6 +187,7 @@ impl SimNode {
             open: BTreeMap::new(),
             admissions: BTreeMap::new(),
             ended: VecDeque::new(),
+            queues: Queues::default(),
             will_flush: false,
             draining: false,
             leaving: 0,

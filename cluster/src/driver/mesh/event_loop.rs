@@ -292,6 +292,7 @@ impl EventLoop {
             self.core.tick(now);
             self.core.offset()
         });
+        self.claims.set_timeout(self.core.claim_wait());
         self.read_handover_log();
         let age = self.now().mono.saturating_sub(self.published_at);
         if age >= VIEW_EVERY || self.view_changed && age >= NEWS_EVERY {

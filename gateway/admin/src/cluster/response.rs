@@ -447,6 +447,11 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
         DegradedReason::BoundReached { bounds } => {
             Vec::from_iter(bounds.iter().map(|bound| bound.description())).join("; ")
         }
+        DegradedReason::UnconfirmedAdmissions => {
+            "this node admits requests that a peer does not confirm in time, so eventual limits can \
+             be exceeded: look for a slow link or an overloaded node"
+                .to_owned()
+        }
         DegradedReason::ClockSkew { ms, .. } => format!("its clock is off by {ms} ms"),
         DegradedReason::Discovery => {
             "discovery does not return even this node: check cluster.discovery".to_owned()

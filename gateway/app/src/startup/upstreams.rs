@@ -11,9 +11,10 @@ use gateway_config::Environment;
 use gateway_config::live::LiveConfig;
 use gateway_net::clock;
 use gateway_net::upstream::{CooldownSharing, Upstream};
-use gateway_proxy::{Services, WaitQueues};
+use gateway_proxy::Services;
 use gateway_telemetry::process::anonymous_bytes;
 use outbound::ProxyRules;
+use policy::QueueTable;
 use tokio::time::MissedTickBehavior;
 
 /// How often this node tells its peers about new cooldowns, which pause requests to a provider after
@@ -51,7 +52,7 @@ pub(super) async fn maintain_upstreams(services: Arc<Services>, cluster: Option<
             }
         }
         let now = began.elapsed();
-        if now + SHARE_EVERY / 2 >= polled + WaitQueues::POLL_INTERVAL {
+        if now + SHARE_EVERY / 2 >= polled + QueueTable::POLL_INTERVAL {
             polled = now;
             services.queues.poll();
         }

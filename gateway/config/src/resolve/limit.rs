@@ -21,6 +21,8 @@ pub(super) const DEFAULT_QUEUE: LimitQueue = LimitQueue {
     timeout: Duration::from_secs(5),
     // An agent's turn can take this long. Load balancers usually give up after 60 s.
     timeout_for_reservations: Duration::from_secs(50),
+    // Nobody has asked for this queue, so one key's large requests must not slow the others down.
+    delays_other_keys: false,
 };
 
 /// A validated limit, before a counter is attached to it.

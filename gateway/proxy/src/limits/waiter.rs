@@ -7,15 +7,14 @@
 //! Example: a queue has a timeout of 10 s. A request gets a turn after 4 s, is rejected again, and waits
 //! for at most 6 s more. If its rate limit has no room for the next 30 s, it is refused at once.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_store::Phase;
-use policy::{LimitQueue, Rejection, Unit};
+use policy::{LimitQueue, QueueCaller, Rejection, Seniority, Wait, WaitCause};
 use tokio::time::Instant;
 
 use crate::intake::origin::Origin;
-use crate::limits::wait_queue::{QueueCaller, QueuePlace, WaitCause};
+use crate::limits::wait_queue::QueuePlace;
 use crate::reply::error_reply::ErrorReply;
 use crate::state::context::CallContext;
 use crate::state::held_bytes;
@@ -36,6 +35,8 @@ pub(crate) struct Waiter<'a> {
     /// The `outcome` label of `tyr_queue_wait_seconds` that is recorded if the waiter is dropped now.
     outcome: &'static str,
     place: Option<QueuePlace<'a>>,
+    /// `None` until the request has entered a queue.
+    pub(crate) seniority: Option<Seniority>,
 }
 
 /// Why a request does not wait for a limit.
@@ -56,6 +57,7 @@ impl<'a> Waiter<'a> {
             extended_timeout: Duration::ZERO,
             outcome: "refused",
             place: None,
+            seniority: None,
         }
     }
 
@@ -71,11 +73,8 @@ impl<'a> Waiter<'a> {
         rejection: &mut Rejection,
     ) -> Result<(), WaitError> {
         let bounds = rejection.queue.ok_or(WaitError::NoQueue)?;
-        let cause = match (rejection.unit, &rejection.share) {
-            (Unit::Concurrent, None) => WaitCause::NoSlot,
-            (Unit::Concurrent, Some(_)) => WaitCause::OverShare,
-            _ => WaitCause::NoRoom,
-        };
+        let wait = Wait::after(rejection).ok_or(WaitError::NoQueue)?;
+        let cause = wait.cause;
         // A request with other choices does not wait long: it only prefers the one that has its cache.
         let is_extended = bounds.timeout_for_reservations > bounds.timeout
             && rejection.is_due_to_reservations()
@@ -88,10 +87,8 @@ impl<'a> Waiter<'a> {
         if cause == WaitCause::NoRoom {
             self.check_worth_waiting(rejection, bounds)?;
         }
-        // The queue is named by the limit's id, which for a `concurrent` limit also names its counter.
-        let queue = rejection.id_text().into();
         let caller = QueueCaller::new(&call.live.policy, &call.caller.key);
-        let waited = self.wait_in(&queue, bounds, &caller, cause, &call.origin);
+        let waited = self.wait_in(&wait, bounds, &caller, &call.origin);
         match waited.await {
             // Try to reserve once more even after a timeout, so that a refusal shows the current usage.
             Ok(()) | Err(WaitError::TimedOut) if cause == WaitCause::NoRoom => {
@@ -127,24 +124,28 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Waits for a turn in the queue with this name.
+    /// Waits for a turn in a queue.
     pub(crate) async fn wait_in(
         &mut self,
-        queue: &Arc<str>,
+        wait: &Wait,
         bounds: LimitQueue,
         caller: &QueueCaller,
-        cause: WaitCause,
         origin: &Origin,
     ) -> Result<(), WaitError> {
         let services = self.services;
-        let mut place = match self.place.take().filter(|place| place.queue == *queue) {
+        let mut place = match self.place.take().filter(|place| place.queue == wait.queue) {
             Some(mut place) => {
-                place.return_turn(cause);
+                place.return_turn(wait);
                 place
             }
             None => {
-                let place = services.queues.enter(queue, caller, bounds.max, cause);
-                place.ok_or(WaitError::Full)?
+                let earlier = self.seniority.map(|seniority| seniority.arrived_at);
+                let arrived_at = earlier.unwrap_or_else(|| services.clock.now());
+                let place = services.queues.enter(wait, caller, arrived_at, bounds.max);
+                let place = place.ok_or(WaitError::Full)?;
+                let ticket = place.ticket;
+                self.seniority = Some(Seniority { ticket, arrived_at });
+                place
             }
         };
         let now = Instant::now();
@@ -159,6 +160,7 @@ impl<'a> Waiter<'a> {
         self.outcome = "refused";
         turn.map_err(|_| WaitError::TimedOut)?
             .map_err(|_| WaitError::Displaced)?;
+        place.turn_at = services.clock.now();
         self.place = Some(place);
         Ok(())
     }

@@ -16,6 +16,7 @@ mod laws;
 mod node_refusal;
 mod preview;
 mod scopes;
+mod standing_claims;
 
 #[test]
 fn refusals_name_the_limit() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use policy::{ClaimNeed, ClaimOutcome};
 
+use super::peers::MAX_ROUND_TRIP;
 use crate::cell::Slot;
 use crate::core::{CounterSync, Now};
 use crate::message::RequestClaim;
@@ -19,8 +20,8 @@ pub(crate) const MAX_WAITING: usize = 4_096;
 /// The most open claims of all nodes together. Further claims from peers are ignored.
 pub(crate) const MAX_CLAIMS: usize = 65_536;
 
-/// A claim ends after this time even if its end is not reported.
-const LIFETIME: Duration = Duration::from_secs(1);
+/// A claim ends after this time even if its end is not reported. That is longer than any request waits.
+const LIFETIME: Duration = MAX_ROUND_TRIP.saturating_mul(4);
 
 /// The resolution of claim stamps. They follow the wall clock where possible, so that requests are served in
 /// the order of their arrival.

@@ -12,24 +12,33 @@
 //! when B has acknowledged it. B waits, receives A's usage, and denies its own claim.
 //!
 //! Availability comes first: a node does not wait for a silent peer (`peers.rs`), and after
-//! [`MAX_CLAIM_WAIT`] it decides from the known usage. For 10 s after either event, limits report the larger
-//! maximum overshoot that applies without claims.
+//! [`Core::claim_wait`] it decides from the known usage. Both are counted (`unconfirmed.rs`). For 10 s after
+//! either event, limits report the larger maximum overshoot that applies without claims.
+//!
+//! Requests that wait in a queue hold standing claims instead, which need no confirmation (`standing.rs`).
 
 mod book;
 mod peers;
+mod standing;
+mod unconfirmed;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use policy::{ClaimNeed, MAX_CLAIM_WAIT};
+use policy::ClaimNeed;
 
 use self::book::ClaimBook;
 use self::peers::ClaimPeers;
+use self::standing::StandingClaimSync;
+use self::unconfirmed::UnconfirmedAdmissions;
 use crate::bound::Bound;
 use crate::cell::Slot;
 use crate::core::{Core, Effect, LATE_TICK_GAP, Now};
-use crate::message::{BATCH_CLAIMS, CAP_CLAIMS, ClaimUpdate, Frame};
+use crate::message::{BATCH_CLAIMS, BATCH_QUEUES, CAP_CLAIMS, ClaimUpdate, Frame};
 use crate::origin::NodeKey;
+
+/// How long one admission may wait for its peers while all of them are near.
+pub const MIN_CLAIM_WAIT: Duration = Duration::from_millis(500);
 
 /// How long limits report the larger maximum overshoot after a peer could not take part in claims.
 const INEXACT_FOR: Duration = Duration::from_secs(10);
@@ -45,6 +54,8 @@ pub enum ClaimInput {
     },
     /// The request has made its reservation, or has given up.
     Done { id: u64 },
+    /// A request has stopped waiting for this thread, and was decided by the usage that this node knows.
+    Unanswered,
     /// The driver has no other input ready, so pending claims are decided and sent as one batch.
     Flush,
 }
@@ -54,6 +65,8 @@ pub enum ClaimInput {
 pub(super) struct Claims {
     book: ClaimBook,
     peers: ClaimPeers,
+    standing: StandingClaimSync,
+    pub(super) unconfirmed: UnconfirmedAdmissions,
     /// Counters whose current usage must be sent before the next claim updates.
     to_publish: BTreeSet<Slot>,
     needs_flush: bool,
@@ -65,6 +78,8 @@ impl Claims {
         Self {
             book: ClaimBook::new(me),
             peers: ClaimPeers::default(),
+            standing: StandingClaimSync::default(),
+            unconfirmed: UnconfirmedAdmissions::default(),
             to_publish: BTreeSet::new(),
             needs_flush: false,
             inexact_until: Duration::ZERO,
@@ -75,12 +90,23 @@ impl Claims {
     pub(super) fn are_exact(&self, now: Duration) -> bool {
         now >= self.inexact_until
     }
+
+    fn note_unconfirmed_admission(&mut self, now: Duration) {
+        self.inexact_until = now + INEXACT_FOR;
+        self.unconfirmed.note(now);
+    }
 }
 
 impl Core {
     /// Returns true if the driver should pass [`ClaimInput::Flush`] once it has no other input.
     pub fn has_claims_to_flush(&self) -> bool {
         self.claims.needs_flush
+    }
+
+    /// Returns how long one admission may wait for its claims. It needs one round trip for the replies, and
+    /// may need another for older claims to end.
+    pub fn claim_wait(&self) -> Duration {
+        MIN_CLAIM_WAIT.max(3 * self.claims.peers.longest_round_trip(&self.local))
     }
 
     pub(super) fn on_claim_input(&mut self, input: ClaimInput, now: Now) {
@@ -92,6 +118,10 @@ impl Core {
                 claims.book.add_own(id, needs, timeout, now, counters);
             }
             ClaimInput::Done { id } => claims.to_publish.extend(claims.book.end_own(id, counters)),
+            ClaimInput::Unanswered => {
+                self.local.figures.claims_unconfirmed += 1;
+                claims.note_unconfirmed_admission(now.mono);
+            }
             // The process was paused. Run a full tick, which handles the pause before it flushes.
             ClaimInput::Flush if now.mono >= self.ticked + LATE_TICK_GAP => self.tick(now),
             ClaimInput::Flush => self.flush_claims(now),
@@ -104,6 +134,14 @@ impl Core {
             return;
         }
         claims.needs_flush = true;
+        for queue in update.queues {
+            if !claims
+                .standing
+                .merge(from, queue, counters.table(), now.mono)
+            {
+                self.local.reached.insert(Bound::Claims, now.mono);
+            }
+        }
         for claim in update.added {
             match claims.book.add_remote(from, &claim, now.mono, counters) {
                 Some(slots) => claims.to_publish.extend(slots),
@@ -130,11 +168,10 @@ impl Core {
 
     /// Renews the waiting claims after this process was paused, because they may have expired on the peers.
     pub(super) fn resume_claims(&mut self, now: Now) {
+        let timeout = self.claim_wait();
         let claims = &mut self.claims;
         claims.peers.excuse_silence(now.mono);
-        claims
-            .book
-            .renew(MAX_CLAIM_WAIT, now, &mut self.counter_sync);
+        claims.book.renew(timeout, now, &mut self.counter_sync);
         claims.inexact_until = now.mono + INEXACT_FOR;
     }
 
@@ -147,17 +184,45 @@ impl Core {
             .to_publish
             .extend(claims.book.expire(now.mono, counters));
         let awaited = claims.peers.awaited().count() as u64;
-        counters.table().require_claims(awaited > 0);
+        // A skipped peer confirms nothing. So requests beyond this node's own part still make claims, which
+        // are counted as unconfirmed.
+        let linked = Vec::from_iter(
+            claims
+                .peers
+                .awaited()
+                .chain(claims.peers.skipped(&self.local)),
+        );
+        counters.table().require_claims(!linked.is_empty());
         if awaited + 1 < counters.table().nodes() || self.partition.has_silent_nodes() {
             claims.inexact_until = now.mono + INEXACT_FOR;
         }
         let head = counters.published_version();
-        let acknowledged = claims.peers.awaited().map(|node| {
+        let acknowledged = linked.into_iter().map(|node| {
             let link = self.local.link(node);
             link.map_or(0, |link| head - link.sync.unacked(head))
         });
         counters.confirm_up_to(acknowledged.min().unwrap_or(u64::MAX));
         self.flush_claims(now);
+        self.sync_standing_claims(now.mono);
+    }
+
+    fn sync_standing_claims(&mut self, now: Duration) {
+        let Claims {
+            standing, peers, ..
+        } = &mut self.claims;
+        let queues = standing.updates(self.counter_sync.take_changed_queues(), now);
+        if standing.is_full() {
+            self.local.reached.insert(Bound::Claims, now);
+        }
+        for batch in queues.chunks(BATCH_QUEUES) {
+            for node in peers.awaited() {
+                let update = ClaimUpdate {
+                    queues: batch.to_vec(),
+                    ..ClaimUpdate::default()
+                };
+                self.local.send(node, Frame::Claims(update));
+            }
+        }
     }
 
     fn flush_claims(&mut self, now: Now) {
@@ -167,12 +232,12 @@ impl Core {
             self.local.reached.insert(Bound::Claims, now.mono);
         }
         let answered = claims.peers.answered_by_all();
+        let has_skipped = claims.peers.skipped(&self.local).next().is_some();
         for decision in claims.book.decide(answered, now, &mut self.counter_sync) {
-            if decision.is_late {
-                self.local.figures.claims_unconfirmed += 1;
-                if decision.is_confirmed() {
-                    claims.inexact_until = now.mono + INEXACT_FOR;
-                }
+            let is_unconfirmed = decision.is_confirmed() && (decision.is_late || has_skipped);
+            self.local.figures.claims_unconfirmed += u64::from(is_unconfirmed || decision.is_late);
+            if is_unconfirmed {
+                claims.note_unconfirmed_admission(now.mono);
             }
             let (id, outcome) = (decision.id, decision.outcome);
             self.local
@@ -208,6 +273,7 @@ impl Core {
                     added,
                     ended,
                     answered,
+                    queues: Vec::new(),
                 };
                 self.local.send(node, Frame::Claims(update));
             }

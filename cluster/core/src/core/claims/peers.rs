@@ -1,7 +1,8 @@
 //! Tracks which peers a claim waits for, and which claims each peer has acknowledged.
 //!
-//! If a peer does not acknowledge a claim within [`SILENCE`], claims stop waiting for it until it responds
-//! again. So a frozen node delays requests only once. A peer with nothing to acknowledge is not silent.
+//! If a peer does not acknowledge a claim within twice its round trip, and at least [`MIN_SILENCE`], claims
+//! stop waiting for it until it responds again. So a frozen node delays requests only once. A peer with
+//! nothing to acknowledge is not silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,10 @@ use crate::membership::Member;
 use crate::message::{ClaimUpdate, RequestClaim};
 use crate::origin::NodeKey;
 
-const SILENCE: Duration = Duration::from_millis(300);
+const MIN_SILENCE: Duration = Duration::from_millis(300);
+
+/// A slower round trip earns no more patience, because requests wait for it.
+pub(super) const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 
 /// The peers that support claims and have had a link to this node.
 #[derive(Debug, Default)]
@@ -67,7 +71,8 @@ impl ClaimPeers {
         self.0.retain(|node, _| local.peers.contains_key(node));
         let mut silent = Vec::new();
         for (node, peer) in &mut self.0 {
-            let is_overdue = peer.asked_at.is_some_and(|at| now >= at + SILENCE);
+            let patience = MIN_SILENCE.max(2 * round_trip(*node, local));
+            let is_overdue = peer.asked_at.is_some_and(|at| now >= at + patience);
             let is_silent = is_overdue || local.left || !can_answer(*node, now, local);
             if !std::mem::replace(&mut peer.is_silent, is_silent) && is_silent {
                 silent.push(*node);
@@ -79,6 +84,19 @@ impl ClaimPeers {
     pub(super) fn awaited(&self) -> impl Iterator<Item = NodeKey> {
         let awaited = self.0.iter().filter(|(_, peer)| !peer.is_silent);
         awaited.map(|(node, _)| *node)
+    }
+
+    /// Returns the silent peers that still have a link. They may be admitting requests too.
+    pub(super) fn skipped(&self, local: &LocalNode) -> impl Iterator<Item = NodeKey> {
+        let silent = self.0.iter().filter(|(_, peer)| peer.is_silent);
+        let silent = silent.map(|(node, _)| *node);
+        silent.filter(|node| !local.left && local.link(*node).is_some())
+    }
+
+    /// Returns the slowest recent round trip to a peer that claims wait for.
+    pub(super) fn longest_round_trip(&self, local: &LocalNode) -> Duration {
+        let round_trips = self.awaited().map(|node| round_trip(node, local));
+        round_trips.max().unwrap_or_default()
     }
 
     /// Returns the largest stamp that all peers except the silent ones have acknowledged.
@@ -108,6 +126,11 @@ impl ClaimPeer {
     }
 }
 
+fn round_trip(node: NodeKey, local: &LocalNode) -> Duration {
+    let slowest = local.link(node).and_then(|link| link.slowest_round_trip());
+    slowest.unwrap_or_default().min(MAX_ROUND_TRIP)
+}
+
 fn can_answer(node: NodeKey, now: Duration, local: &LocalNode) -> bool {
     let Some(peer) = local.peers.get(&node) else {
         return false;
@@ -116,7 +139,7 @@ fn can_answer(node: NodeKey, now: Duration, local: &LocalNode) -> bool {
         Some(link) => !link.is_quiet(now),
         // Keep waiting briefly: a broken link between two live nodes is back within a few round trips.
         None => {
-            peer.heard().is_some_and(|at| now < at + SILENCE)
+            peer.heard().is_some_and(|at| now < at + MIN_SILENCE)
                 && local.membership.by_node(node).is_some_and(Member::is_live)
         }
     }

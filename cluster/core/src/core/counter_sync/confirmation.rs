@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use policy::{GrowthMark, Timestamp};
+use policy::{Counter, GrowthMark, Timestamp};
 
 use crate::cell::Slot;
 use crate::core::counter_sync::tracked_counter::TrackedCounter;
@@ -71,6 +71,11 @@ impl CounterSync {
         if let Some(tracked) = self.counters.at_mut(slot) {
             tracked.change_claimed(amount.max(1), 0);
         }
+    }
+
+    /// Returns the counters whose standing claims may have changed since the last call.
+    pub(in crate::core) fn take_changed_queues(&mut self) -> Vec<Arc<Counter>> {
+        std::mem::take(&mut self.changed_queues)
     }
 
     pub(in crate::core) fn text(&self, slot: Slot) -> Option<Arc<str>> {

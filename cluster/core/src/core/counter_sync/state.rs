@@ -53,6 +53,8 @@ pub(crate) struct CounterSync {
     pub(super) unlogged: BTreeSet<(Origin, CellKey)>,
     /// Counters of strict limits that changed on this node, so that their leases may need resizing.
     changed_strict: Vec<Arc<Counter>>,
+    /// Counters whose standing claims may have changed on this node.
+    pub(super) changed_queues: Vec<Arc<Counter>>,
     pub(super) next_sync: Duration,
     pub(super) unacknowledged: Unacknowledged,
     pub(super) refused: bool,
@@ -76,6 +78,7 @@ impl CounterSync {
             predecessors: BTreeSet::new(),
             unlogged: BTreeSet::new(),
             changed_strict: Vec::new(),
+            changed_queues: Vec::new(),
             next_sync: now,
             unacknowledged: Unacknowledged::default(),
             refused: false,
@@ -315,6 +318,9 @@ impl CounterSync {
                 }
                 if matches!(counter.last_limit(), Some((_, Enforcement::Strict))) {
                     self.changed_strict.push(Arc::clone(counter));
+                }
+                if counter.own_standing_claims().is_some() {
+                    self.changed_queues.push(Arc::clone(counter));
                 }
             }
             if last {

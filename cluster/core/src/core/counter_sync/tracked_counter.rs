@@ -110,7 +110,8 @@ impl TrackedCounter {
         self.update_remote_held(most, to.held);
     }
 
-    /// Returns true if requests have ended on a `concurrent` limit that other nodes still consider full.
+    /// Returns true if requests have ended on a `concurrent` limit that other nodes wait for, or still
+    /// consider full.
     pub(super) fn frees_last_slot(&self, now: Timestamp) -> bool {
         let slots = self
             .counter
@@ -118,7 +119,8 @@ impl TrackedCounter {
             .filter(|it| it.id().unit == Unit::Concurrent);
         slots.zip(self.limit()).is_some_and(|(counter, limit)| {
             let ended = self.published.saturating_sub(counter.own_total(now));
-            ended > 0 && counter.total(now).saturating_add(ended) >= limit
+            let was_full = counter.total(now).saturating_add(ended) >= limit;
+            ended > 0 && (was_full || counter.is_awaited_elsewhere())
         })
     }
 

@@ -13,6 +13,8 @@
 //! two cases look the same. A side with at least half of all nodes declares it dead and takes its
 //! quotas. A side with at most half of the nodes that cannot renew its heartbeats keeps its quotas and
 //! reports that the others may use them too ([`PartitionState::isolated`]).
+//! The reservations of such a member end on every side that reads its stale heartbeat, however many nodes
+//! remain, so that the last node of a fleet still serves.
 //!
 //! After `forget_after` without any sign of life, every side declares a member dead. It stays dead
 //! until it is heard or its heartbeat is fresh again. Otherwise it would come back when this side
@@ -82,6 +84,8 @@ impl Core {
             .record_declared_dead(&declared_dead, &mut self.local);
         let mut gone = std::mem::take(&mut unreachable_nodes.gone);
         gone.extend(&self.partition.declared_dead);
+        let lost = unreachable_nodes.lost.iter().map(|(origin, ..)| *origin);
+        gone.extend(lost.filter(|origin| self.heartbeats.is_stale(*origin)));
         let is_defunct = |origin: &Origin| self.heartbeats.is_defunct(*origin, &self.local);
         let origins = self
             .counter_sync

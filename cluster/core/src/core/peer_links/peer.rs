@@ -188,6 +188,11 @@ impl PeerLink {
         self.samples.iter().min_by_key(|sample| sample.rtt).copied()
     }
 
+    /// Returns the slowest of the last round trips.
+    pub(crate) fn slowest_round_trip(&self) -> Option<Duration> {
+        self.samples.iter().map(|sample| sample.rtt).max()
+    }
+
     /// Corrects the samples after this node's clock was set `ms` ahead.
     pub(crate) fn shift_clock(&mut self, ms: i64) {
         for sample in &mut self.samples {

@@ -10,6 +10,7 @@ mod entities;
 mod leases;
 mod network;
 mod operations;
+mod queues;
 mod requests;
 mod store;
 mod watch;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::queues::Queues;
 pub(super) use self::requests::Admission;
 use super::clock::NodeClock;
 use super::database::Database;
@@ -207,6 +209,8 @@ pub(super) struct World {
     pub(super) observations: watch::Observations,
     /// For clients that react: each decided request, with the retry delay if it was refused.
     pub(super) responses: Option<Vec<(Request, Option<Duration>)>>,
+    /// If limits have queues: each request, how long it has waited, and true if it was admitted.
+    pub(super) queued: Vec<(Request, Duration, bool)>,
     pub(super) violation: Option<Violation>,
     /// A hash over everything that has happened.
     pub(super) trace: u64,
@@ -247,6 +251,7 @@ impl World {
             leader_tasks: BTreeMap::new(),
             observations: watch::Observations::new(nodes.len(), scenario.load.limits.len()),
             responses: None,
+            queued: Vec::new(),
             violation: None,
             trace: 0xcbf2_9ce4_8422_2325,
             events: 0,
@@ -350,6 +355,7 @@ impl World {
                 self.event_queue
                     .at(due, SimEvent::Tick { node, process_id });
                 self.tick(node);
+                self.tick_queues(node);
             }
             SimEvent::Resume { node, .. } => self.resume(node),
             SimEvent::Leaving { node, process_id } => self.leaving(node, process_id),

@@ -119,7 +119,7 @@ impl World {
         let informed_peers = self.informed_processes();
         let entity_replica = self.initial_replica(node);
         let revision = entity_replica.revision;
-        let process = self.nodes[node].start(&self.scenario.load, nodes, configured, seed, now);
+        let process = self.nodes[node].start(&self.scenario, nodes, configured, seed, now);
         process.at_start = stored;
         process.informed_peers = informed_peers;
         process.entity_replica = entity_replica;

@@ -1,10 +1,11 @@
 //! The requests that nodes serve, judged by the real limits and booked by the onlooker.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use policy::{
     ActualUsage, AdmissionDecision, AdmissionState, Candidate, ClaimNeed, ClaimOutcome, CounterId,
-    Demand, MAX_CLAIM_WAIT, ModelId, NanoUsd, OnTight, PerMillion, Reservation, Tokens,
+    Demand, ModelId, NanoUsd, OnTight, PerMillion, QueueTicket, Reservation, Tokens, Wait,
     admit_after,
 };
 
@@ -15,16 +16,15 @@ use super::{SimEvent, World};
 use crate::core::{ClaimInput, Input};
 use crate::lease::LeaseInput;
 
-/// How often a request in a queue tries again.
-const QUEUE_TURN: Duration = Duration::from_millis(50);
-
 /// A request before its admission.
 #[derive(Debug)]
 pub(in super::super) struct Admission {
     pub(super) request: Request,
-    arrived_at: Duration,
+    pub(super) arrived_at: Duration,
     /// When it began to wait for leases.
-    asked_at: Duration,
+    asked_at: Option<Duration>,
+    /// Its queue, and its ticket there.
+    pub(super) place: Option<(Arc<str>, QueueTicket)>,
     pub(super) state: AdmissionState,
     /// The claim that it waits for, and since when it waits for claims.
     claim: Vec<ClaimNeed>,
@@ -71,7 +71,8 @@ impl World {
             let admission = Admission {
                 request,
                 arrived_at: now,
-                asked_at: now,
+                asked_at: None,
+                place: None,
                 state: AdmissionState::default(),
                 claim: Vec::new(),
                 claimed_at: None,
@@ -122,7 +123,7 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else {
             return;
         };
-        let (request, process_id) = (admission.request, process.process_id);
+        let request = admission.request;
         let candidate = [Candidate {
             model: ModelId(0),
             demand: demand(&request),
@@ -137,20 +138,22 @@ impl World {
                     let waited = now - admission.arrived_at;
                     self.observations.waited += u64::from(!waited.is_zero());
                     self.observations.longest_wait = self.observations.longest_wait.max(waited);
-                    return self.open(node, request, it.reservation, wall);
+                    self.open(node, request, it.reservation, wall);
+                    return self.conclude(node, &mut admission, true);
                 }
                 AdmissionDecision::Reject(rejection) => rejection,
             };
         self.request += 1;
         let id = self.request;
         if let Some(needs) = admission.state.claims.next_claim(&mut rejection) {
-            let timeout =
-                (*admission.claimed_at.get_or_insert(now) + MAX_CLAIM_WAIT).saturating_sub(now);
+            let timeout = (*admission.claimed_at.get_or_insert(now) + process.core.claim_wait())
+                .saturating_sub(now);
             admission.claim.clone_from(&needs);
             process.admissions.insert(id, admission);
             return self.send_input(node, Input::Claim(ClaimInput::Wait { id, needs, timeout }));
         }
-        let timeout = (admission.asked_at + self.scenario.leases.timeout).saturating_sub(now);
+        let timeout = (*admission.asked_at.get_or_insert(now) + self.scenario.leases.timeout)
+            .saturating_sub(now);
         let waits_until = admission.arrived_at + self.scenario.queue_timeout;
         match (
             &rejection.shortfall,
@@ -168,21 +171,15 @@ impl World {
                 self.admit(node, admission);
             }
             _ if now < waits_until && rejection.can_pass_within(waits_until - now) => {
+                let wait = Wait::after(&rejection).expect("the limit has a queue");
                 if let Some(demand) = rejection
                     .unmet_demand
                     .filter(|_| rejection.period.is_some())
                 {
                     demand.retract();
                 }
-                (admission.state, admission.claimed_at) = Default::default();
-                admission.asked_at = now + QUEUE_TURN;
-                process.admissions.insert(id, admission);
-                let turn = SimEvent::Readmit {
-                    node,
-                    process_id,
-                    number: id,
-                };
-                self.event_queue.after(QUEUE_TURN, turn);
+                (admission.asked_at, admission.claimed_at) = (None, None);
+                self.enqueue(node, id, admission, &wait);
             }
             _ => {
                 self.observations.refused += 1;
@@ -191,6 +188,7 @@ impl World {
                 }
                 self.note_ended(node, request);
                 self.judge_refusal(node, &admission, &rejection);
+                self.conclude(node, &mut admission, false);
             }
         }
     }
@@ -208,6 +206,7 @@ impl World {
         }
         let held = self.book(node, &request, &reservation, wall);
         self.note_lack_of_room();
+        self.count_running(node, &request, &reservation, true);
         let admitted_at = self.now();
         self.request += 1;
         let number = self.request;
@@ -278,6 +277,7 @@ impl World {
             return;
         };
         let origin = process.origin;
+        self.count_running(node, &open.request, &open.reservation, false);
         let (key, used) = (open.request.key, open.request.used);
         let beyond = used.saturating_sub(open.request.predicted);
         let actual = ActualUsage {

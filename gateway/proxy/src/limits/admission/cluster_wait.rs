@@ -10,9 +10,7 @@
 
 use cluster::{ClaimTicket, LeaseTicket};
 use cluster_store::Phase;
-use policy::{
-    AdmissionState, ClaimNeed, ClaimOutcome, LeaseDenial, LeaseNeed, MAX_CLAIM_WAIT, Rejection,
-};
+use policy::{AdmissionState, ClaimNeed, ClaimOutcome, LeaseDenial, LeaseNeed, Rejection};
 use tokio::time::Instant;
 
 use crate::state::services::Services;
@@ -95,7 +93,7 @@ impl<'a> ClusterWait<'a> {
             return self.state.claims.record(needs, ClaimOutcome::Unanswered);
         };
         let now = Instant::now();
-        let left = *self.claim_deadline.get_or_insert(now + MAX_CLAIM_WAIT) - now;
+        let left = *self.claim_deadline.get_or_insert(now + client.timeout()) - now;
         let (outcome, ticket) = client.wait(needs.clone(), left).await;
         self.claim_ticket = Some(ticket);
         self.state.claims.record(needs, outcome);

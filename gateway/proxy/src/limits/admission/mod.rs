@@ -97,6 +97,7 @@ impl<'a> Admission<'a> {
             // The configuration has changed, so the leases and claims may be for limits that no longer apply.
             self.cluster.reset();
         }
+        self.cluster.state.claims.seniority = self.waiter.seniority;
         Ok(None)
     }
 }

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use gateway_net::upstream::{EndpointSlot, Upstream};
 use pingora_core::protocols::http::ServerSession;
-use policy::LimitQueue;
+use policy::{LimitQueue, QueueCaller, Wait};
 
 use super::ChoiceTarget;
 use super::target::{NextTarget, TargetSelector};
 use crate::intake::origin::Origin;
-use crate::limits::wait_queue::{QueueCaller, WaitCause};
 use crate::limits::waiter::Waiter;
 use crate::settlement::account::RequestAccount;
 use crate::state::request_error::{RequestError, until_disconnect};
@@ -60,13 +59,13 @@ async fn next_with_slot(
     } else {
         AT_LAST_CHOICE
     });
-    let name: Arc<str> = format!("capacity/{}", upstream.config.name).into();
+    let wait = Wait::for_slot(format!("capacity/{}", upstream.config.name).into());
     let mut waiter = Waiter::new(services);
     loop {
         match targets.next(has_alternative) {
             NextTarget::Attempt(next) => {
                 let services = Arc::clone(services);
-                let running = services.queues.count_running(&name, caller.clone());
+                let running = services.queues.count_running(&wait.queue, caller.clone());
                 let on_release = move || {
                     drop(running);
                     services.queues.wake();
@@ -79,11 +78,7 @@ async fn next_with_slot(
                     }
                 }
             }
-            NextTarget::Full
-                if waiter
-                    .wait_in(&name, queue, &caller, WaitCause::NoSlot, origin)
-                    .await
-                    .is_ok() => {}
+            NextTarget::Full if waiter.wait_in(&wait, queue, &caller, origin).await.is_ok() => {}
             other => return (other, None),
         }
     }

@@ -110,6 +110,8 @@ pub(crate) fn rejection(
         node_refusal: None,
         shortfall: None,
         claim: Vec::new(),
+        queued_counter: None,
+        is_behind_queue: false,
         has_other_choices: false,
         share: None,
         unmet_demand: None,

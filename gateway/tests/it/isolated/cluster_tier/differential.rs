@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use super::Check;
 use crate::harness::client::chat;
 use crate::harness::conf::{OPENAI_SECRET, key, model, provider};
-use crate::harness::{Ask, Conf, Mock, Node, api, client, ports};
+use crate::harness::{Ask, Conf, Connection, Mock, Node, api, client, eventually, ports};
 use crate::isolated::harness::fleet::{Fleet, Plan};
 
 /// The limit of a key, and what is sent with it.
@@ -157,5 +157,54 @@ fn a_cluster_responds_as_one_node_does() {
         for (seen, expected) in responses(&fleet.nodes).iter().zip(&single) {
             assert_eq!(seen, expected, "{count} nodes");
         }
+    }
+}
+
+#[test]
+fn a_long_queue_at_one_node_leaves_a_turn_to_another_node() {
+    const BATCH: u64 = 40;
+    let _check = Check::begin("strict");
+    let enforcements = ["eventual", "strict"];
+    let value = |team: &str, name: &str| format!("sk-tyr-queue-of-{team}-{name}");
+    let conf = move |mock| {
+        let mut conf = Conf::for_upstream(mock);
+        for team in enforcements {
+            let limit = format!("concurrent: 2, enforcement: {team}, queue: {{timeout: 5m}}");
+            conf.teams += &format!("  - {{name: {team}, rate_limits: [{{{limit}}}]}}\n");
+            for name in ["batch", "chat"] {
+                conf.keys += &key(
+                    &format!("{team}-{name}"),
+                    &value(team, name),
+                    &format!("team: {team}"),
+                );
+            }
+        }
+        conf
+    };
+    let fleet = Fleet::start(
+        2,
+        Plan {
+            conf: Box::new(conf),
+            ..Plan::limited("")
+        },
+    );
+    let queued = || fleet.nodes[0].metric("tyr_queued_requests", "") as u64;
+    for team in enforcements {
+        let ask = |name| chat(2).without("authorization").bearer(&value(team, name));
+        let batch = Vec::from_iter((0..BATCH).map(|_| {
+            let mut connection = Connection::open(fleet.nodes[0].data);
+            connection.ask(&ask("batch").header("x-mock", "ttft=1000"));
+            connection
+        }));
+        eventually("the batch job waits", || {
+            (queued() > BATCH / 2).then_some(())
+        });
+        assert_eq!(fleet.nodes[1].ask(&ask("chat")).status(), 200);
+        assert!(
+            queued() > BATCH / 4,
+            "{team}: the chat has waited for the batch job"
+        );
+        batch.into_iter().for_each(Connection::leave);
+        eventually("the queue is empty", || (queued() == 0).then_some(()));
     }
 }

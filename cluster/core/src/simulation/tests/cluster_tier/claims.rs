@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use policy::{Enforcement, MAX_CLAIM_WAIT, Unit, WindowKind};
+use policy::{Enforcement, Unit, WindowKind};
 
 use super::strict::{SECOND, idle_world, strict};
+use crate::MIN_CLAIM_WAIT;
 use crate::config::PartitionPolicy;
 use crate::simulation::load::{LimitOwner, LimitSpec, Request, TOKEN_COST};
 use crate::simulation::rng::SimRng;
 use crate::simulation::scenario::{Operation, Scenario};
 use crate::simulation::world::{SimEvent, World};
+use crate::view::DegradedReason;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -126,7 +128,7 @@ fn served(
     }
     world.pass(lasts + 10 * SECOND);
     assert!(world.observations.refused > 0, "the limits are pressed");
-    assert!(world.observations.longest_wait < MAX_CLAIM_WAIT);
+    assert!(world.observations.longest_wait < MIN_CLAIM_WAIT);
     let settled = world
         .ledger
         .accounts
@@ -265,7 +267,7 @@ fn simulation_of_a_lost_claimant_delays_requests_once_and_takes_nothing() {
         assert_eq!(world.observations.admitted, 5, "{fault:?}");
         assert_eq!(world.burst(&[1, 2], 20), 20, "{fault:?}");
         assert!(
-            world.observations.longest_wait < MAX_CLAIM_WAIT,
+            world.observations.longest_wait < MIN_CLAIM_WAIT,
             "{fault:?}"
         );
         world.observations.longest_wait = Duration::ZERO;
@@ -286,7 +288,81 @@ fn simulation_of_a_slow_peer_refuses_nothing() {
     for node in [0, 1, 2, 0] {
         assert_eq!(world.burst(&[node], 1), 1);
     }
-    assert!(world.observations.longest_wait <= MAX_CLAIM_WAIT);
+    assert!(world.observations.longest_wait <= 3 * SECOND);
+}
+
+#[test]
+fn simulation_of_far_peers_holds_the_limit_or_reports_that_it_does_not() {
+    for (round_trip_ms, is_confirmed) in [(80, true), (700, true), (2_400, false)] {
+        let mut world = fleet(&[per_minute(15)], 2, |it| {
+            it.distances.fill(round_trip_ms * MILLISECOND / 4);
+        });
+        world.pass(20 * SECOND);
+        world.send_burst(&[0, 1], 40, REQUEST);
+        world.pass(5 * SECOND);
+        let unconfirmed = [0, 1].map(|node| world.view_of(node).figures.claims_unconfirmed);
+        let (admitted, unconfirmed) =
+            (world.observations.admitted, unconfirmed.iter().sum::<u64>());
+        let case = format!("{round_trip_ms} ms: {admitted} admitted, {unconfirmed} unconfirmed");
+        assert!((15..=15 + unconfirmed).contains(&admitted), "{case}");
+        assert_eq!(unconfirmed == 0, is_confirmed, "{case}");
+    }
+}
+
+#[test]
+fn simulation_of_a_peer_that_keeps_stalling_counts_admissions_and_raises_a_condition() {
+    let slot = eventual(Unit::Concurrent, "", WindowKind::Sliding, 2);
+    let mut world = fleet(&[slot], 2, |_| {});
+    let is_reported = |world: &World| {
+        let reasons = world.view_of(0).degraded;
+        reasons.contains(&DegradedReason::UnconfirmedAdmissions)
+    };
+    for stall in 1..=3 {
+        world.apply_operation(Operation::Pause {
+            node: 1,
+            lasts: 2 * SECOND,
+        });
+        world.send_burst(&[0], 1, REQUEST);
+        world.pass(SECOND * 6 / 10);
+        // The peer is silent by now, so this request does not wait for it.
+        world.send_burst(&[0], 1, REQUEST);
+        world.pass(6 * SECOND);
+        let unconfirmed = world.view_of(0).figures.claims_unconfirmed;
+        assert_eq!((unconfirmed, is_reported(&world)), (2 * stall, stall == 3));
+    }
+    for _ in 0..15 {
+        assert_eq!(world.burst(&[0], 2), 2);
+    }
+    assert!(!is_reported(&world));
+}
+
+#[test]
+fn simulation_of_a_last_survivor_serves_what_dead_nodes_had_reserved() {
+    let slots = eventual(Unit::Concurrent, "", WindowKind::Sliding, 6);
+    let budget = eventual(Unit::Usd, "1d", WindowKind::Calendar, 600 * TOKEN_COST);
+    let strict_slots = strict(Unit::Concurrent, "", WindowKind::Sliding, 6);
+    for (limit, nodes) in [(&slots, 3), (&slots, 5), (&budget, 3), (&strict_slots, 3)] {
+        let mut world = fleet(std::slice::from_ref(limit), nodes, |_| {});
+        let (lost, open_for) = (Vec::from_iter(1..nodes), 600 * SECOND);
+        world.send_burst(
+            &lost,
+            6,
+            Request {
+                open_for,
+                ..REQUEST
+            },
+        );
+        world.pass(SECOND);
+        for node in lost {
+            world.apply_operation(Operation::Crash {
+                node,
+                with_host: true,
+            });
+        }
+        assert_eq!(world.burst(&[0], 6), 0, "they may be running: {limit:?}");
+        world.pass(26 * SECOND);
+        assert_eq!(world.burst(&[0], 9), 6, "{nodes} nodes, {limit:?}");
+    }
 }
 
 /// The rule I2 holds every excess against the bound that the nodes report.

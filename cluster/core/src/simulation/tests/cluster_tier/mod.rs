@@ -9,6 +9,7 @@ mod eventual;
 mod fair;
 mod hostile;
 mod outage;
+mod queues;
 mod quotas;
 mod replacements;
 mod strict;

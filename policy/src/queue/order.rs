@@ -3,6 +3,7 @@
 //! A turn goes to the team with the fewest running requests per weight, and there to the key with the
 //! fewest. A key without a team counts as a team of weight 1. With few slots, teams often tie at zero.
 //! Virtual finish times break the tie, as in weighted fair queueing, so weights hold even for one slot.
+//! Requests that run on other nodes count as far as the standing claims of those nodes show them.
 //!
 //! A full queue drops from its longest part: the newest request of the key with the most waiting, in
 //! the team with the most waiting. So a team gains no places by having many keys.
@@ -11,23 +12,23 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use policy::{ScopeKind, Snapshot, Tenant, VirtualKey};
-use tokio::sync::oneshot;
-
-use super::WaitCause;
-
-/// Identifies a waiting request. Later requests have larger tickets.
-pub(super) type Ticket = u64;
+use super::{QueueEvent, QueueTicket as Ticket, Wait, WaitCause};
+use crate::counter::{Counter, FleetService, MAX_STANDING_CLAIMS, RecentService, StandingClaim};
+use crate::fair::Tenant;
+use crate::scope::ScopeKind;
+use crate::snapshot::Snapshot;
+use crate::time::Timestamp;
+use crate::virtual_key::VirtualKey;
 
 /// One request at weight 1, in the fixed-point numbers of loads and virtual times.
 const ONE_REQUEST: u64 = 1 << 24;
 
 /// The sender of a request, as far as the order depends on it.
 #[derive(Clone, Debug)]
-pub(crate) struct QueueCaller {
-    pub(super) key: Arc<str>,
-    pub(super) team: Tenant,
-    pub(super) weight: u32,
+pub struct QueueCaller {
+    pub key: Arc<str>,
+    pub team: Tenant,
+    pub weight: u32,
 }
 
 /// The requests that hold or wait for the slots of one limit.
@@ -35,6 +36,9 @@ pub(crate) struct QueueCaller {
 pub(super) struct WaitQueue {
     /// It is woken at intervals, and not when a request ends.
     pub(super) is_polled: bool,
+    /// The counter that holds the standing claims, while requests wait for a limit.
+    counter: Option<Arc<Counter>>,
+    events: Vec<QueueEvent>,
     waiting_keys: HashMap<Arc<str>, WaitingKey>,
     waiting_teams: HashMap<Tenant, WaitingTeam>,
     waiting: usize,
@@ -52,22 +56,31 @@ pub(super) struct WaitQueue {
 #[derive(Debug)]
 struct WaitingKey {
     caller: QueueCaller,
-    /// The request that has the turn has no sender.
-    requests: BTreeMap<Ticket, Option<oneshot::Sender<()>>>,
+    requests: BTreeMap<Ticket, WaitingRequest>,
+    served_at: Timestamp,
     /// Orders keys that are otherwise equal, round robin.
     position: u64,
     /// It gets no turn until the next wake.
     is_passed_over: bool,
 }
 
+#[derive(Debug)]
+struct WaitingRequest {
+    /// The amount of its standing claim; 0 if it makes none.
+    amount: u64,
+    arrived_at: Timestamp,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitingTeam {
     requests: usize,
+    served_at: Timestamp,
     finish_time: u64,
 }
 
 impl QueueCaller {
-    pub(crate) fn new(policy: &Snapshot, key: &VirtualKey) -> Self {
+    #[must_use]
+    pub fn new(policy: &Snapshot, key: &VirtualKey) -> Self {
         let team = Tenant::of(key, ScopeKind::Global);
         Self {
             key: Arc::clone(&key.name),
@@ -106,17 +119,21 @@ impl WaitQueue {
     /// Returns false if the request gets no place.
     pub(super) fn enter(
         &mut self,
+        wait: &Wait,
         caller: &QueueCaller,
         ticket: Ticket,
-        sender: oneshot::Sender<()>,
+        arrived_at: Timestamp,
         max: usize,
     ) -> bool {
         if self.waiting >= max {
             let Some((key, newest)) = self.displaced_by(caller) else {
                 return false;
             };
-            self.leave(&key, newest);
+            self.events.push(QueueEvent::Displaced(newest));
+            self.leave(&key, newest, arrived_at);
         }
+        self.is_polled = wait.cause == WaitCause::NoRoom;
+        self.counter.clone_from(&wait.counter);
         self.last_position += 1;
         let key = self
             .waiting_keys
@@ -124,16 +141,20 @@ impl WaitQueue {
             .or_insert_with(|| WaitingKey {
                 caller: caller.clone(),
                 requests: BTreeMap::new(),
+                served_at: Timestamp(0),
                 position: self.last_position,
                 is_passed_over: false,
             });
-        key.requests.insert(ticket, Some(sender));
+        let amount = wait.amount;
+        key.requests
+            .insert(ticket, WaitingRequest { amount, arrived_at });
         // A key that has moved to another team counts in the old one for as long as it waits.
         let team = self
             .waiting_teams
             .entry(key.caller.team.clone())
             .or_insert(WaitingTeam {
                 requests: 0,
+                served_at: Timestamp(0),
                 finish_time: self.virtual_time.saturating_add(caller.per_weight(1)),
             });
         key.caller.weight = caller.weight;
@@ -142,8 +163,7 @@ impl WaitQueue {
         true
     }
 
-    /// Removes a request, unless it was displaced. One that has the turn counts as served.
-    pub(super) fn leave(&mut self, name: &str, ticket: Ticket) {
+    pub(super) fn leave(&mut self, name: &str, ticket: Ticket, now: Timestamp) {
         let Some(key) = self.waiting_keys.get_mut(name) else {
             return;
         };
@@ -161,6 +181,7 @@ impl WaitQueue {
             team.finish_time = self.virtual_time.saturating_add(key.caller.per_weight(1));
             self.last_position += 1;
             key.position = self.last_position;
+            (team.served_at, key.served_at) = (now, now);
         }
         if team.requests == 0 {
             self.waiting_teams.remove(&key.caller.team);
@@ -175,29 +196,23 @@ impl WaitQueue {
         }
     }
 
-    /// Ends the turn of a request that keeps its place.
-    pub(super) fn return_turn(
-        &mut self,
-        name: &str,
-        ticket: Ticket,
-        sender: oneshot::Sender<()>,
-        cause: WaitCause,
-    ) {
+    pub(super) fn return_turn(&mut self, wait: &Wait, name: &str, ticket: Ticket) -> bool {
         if self.turn != Some(ticket) {
-            // It was displaced during its turn, which dropping the sender reports.
-            return;
+            return false;
         }
         if let Some(key) = self.waiting_keys.get_mut(name) {
-            key.requests.insert(ticket, Some(sender));
-            key.is_passed_over = cause != WaitCause::NoSlot;
+            let request = key.requests.entry(ticket);
+            request.and_modify(|request| request.amount = wait.amount);
+            key.is_passed_over = wait.cause != WaitCause::NoSlot;
         }
         self.turn = None;
-        if cause != WaitCause::NoSlot {
+        if wait.cause != WaitCause::NoSlot {
             self.give_turn();
         }
         if self.has_pending_wake {
             self.wake();
         }
+        true
     }
 
     pub(super) fn wake(&mut self) {
@@ -210,29 +225,71 @@ impl WaitQueue {
         }
     }
 
-    fn give_turn(&mut self) {
-        let next = self
-            .waiting_keys
-            .values()
-            .filter(|key| !key.is_passed_over)
-            .min_by_key(|key| {
-                let caller = &key.caller;
-                (
-                    self.team_load(caller),
-                    self.team(caller).finish_time,
-                    self.key_load(caller),
-                    key.position,
-                )
-            });
-        if let Some(name) = next.map(|key| Arc::clone(&key.caller.key))
-            && let Some(key) = self.waiting_keys.get_mut(&name)
-            && let Some((ticket, sender)) = key.requests.iter_mut().next()
-            && let Some(sender) = sender.take()
-        {
-            self.turn = Some(*ticket);
-            // A request leaves the queue before it drops its receiver.
-            let _ = sender.send(());
+    /// Hands out the events and updates the standing claims. Call it after each change.
+    pub(super) fn publish(&mut self, events: &mut Vec<QueueEvent>) {
+        events.append(&mut self.events);
+        let Some(counter) = &self.counter else {
+            return;
+        };
+        let first_request = |key: &WaitingKey| {
+            let (ticket, request) = key.requests.first_key_value()?;
+            (request.amount > 0).then_some((*ticket, request.amount, request.arrived_at))
+        };
+        let keys = self.first_keys(MAX_STANDING_CLAIMS, |key| first_request(key).is_some());
+        let claims = keys.into_iter().filter_map(|key| {
+            let (ticket, amount, arrived_at) = first_request(key)?;
+            let caller = &key.caller;
+            Some(StandingClaim {
+                ticket,
+                amount,
+                arrived_at,
+                team: caller.team.clone(),
+                of_team: RecentService {
+                    load: self.team_load(caller),
+                    served_at: self.team(caller).served_at,
+                },
+                key: Arc::clone(&caller.key),
+                of_key: RecentService {
+                    load: self.key_load(caller),
+                    served_at: key.served_at,
+                },
+            })
+        });
+        counter.set_own_standing_claims(claims.collect());
+        if self.waiting == 0 {
+            self.counter = None;
         }
+    }
+
+    fn give_turn(&mut self) {
+        let keys = self.first_keys(1, |key| !key.is_passed_over);
+        let next = keys.first().and_then(|key| key.requests.first_key_value());
+        self.turn = next.map(|(ticket, _)| *ticket);
+        self.events.extend(self.turn.map(QueueEvent::Turn));
+    }
+
+    /// Returns the first `count` of the selected keys, in the order of their turns.
+    fn first_keys(&self, count: usize, select: impl Fn(&WaitingKey) -> bool) -> Vec<&WaitingKey> {
+        let counter = self.counter.as_ref();
+        let remote = counter.and_then(|counter| counter.remote_standing_claims());
+        let elsewhere = FleetService::of(remote.iter().flat_map(|nodes| nodes.iter()));
+        let mut first = BTreeMap::new();
+        for key in self.waiting_keys.values().filter(|key| select(key)) {
+            let caller = &key.caller;
+            let order = (
+                self.team_load(caller)
+                    .saturating_add(elsewhere.team_load(&caller.team)),
+                self.team(caller).finish_time,
+                self.key_load(caller)
+                    .saturating_add(elsewhere.key_load(&caller.key)),
+                key.position,
+            );
+            first.insert(order, key);
+            if first.len() > count {
+                first.pop_last();
+            }
+        }
+        first.into_values().collect()
     }
 
     /// Returns the request that has to give way to a new one. Running requests decide between equal
