@@ -497,6 +497,7 @@ impl Leases {
             lease.counter.set_lease(None);
             // What is still leased belongs to jobs at providers, such as batches, which outlast this process.
             // The claim may expire, because the node that takes over a job reserves its amount again.
+            // The store counts it until that has happened.
             if claim.can_strand() {
                 let ttl = JOB_LEASE + CLAIM_JOBS_EVERY;
                 (claim.ttl, claim.expires_at) = (Some(ttl), now.wall.plus(ttl));

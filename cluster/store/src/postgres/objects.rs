@@ -60,15 +60,27 @@ const SELECT_OLDEST: &str = select!(
 );
 
 // Claims pending jobs for a node. With `SKIP LOCKED`, two nodes that claim at the same time get
-// different jobs.
+// different jobs. The leases of strict limits that a stopped process has left for its jobs stop counting with
+// the takeover (see `lease_limits`). So they get 20 more seconds, in which the node leases these amounts.
 const CLAIM: &str = "
-    UPDATE stored_object SET job_node = $1::text::uuid,
-        job_until_ms = (extract(epoch FROM now()) * 1000)::bigint + $2::bigint
-    WHERE (id, owner) IN (
-        SELECT id, owner FROM stored_object
+    WITH due AS MATERIALIZED (
+        SELECT id, owner, job_node, job_until_ms FROM stored_object
         WHERE job IS NOT NULL AND (job_node = $1::text::uuid
             OR job_until_ms <= (extract(epoch FROM now()) * 1000)::bigint)
-        ORDER BY job_node <> $1::text::uuid, job_until_ms LIMIT $3 FOR UPDATE SKIP LOCKED)
+        ORDER BY job_node <> $1::text::uuid, job_until_ms LIMIT $3 FOR UPDATE SKIP LOCKED
+    ), unwatched AS MATERIALIZED (
+        SELECT job_node, to_timestamp(min(job_until_ms) / 1000.0) AS since FROM due
+        WHERE job_until_ms <= (extract(epoch FROM now()) * 1000)::bigint GROUP BY job_node
+    ), prolonged AS (
+        UPDATE limit_lease SET lapses_at = greatest(lapses_at, now() + INTERVAL '20 s')
+        WHERE EXISTS (SELECT FROM unwatched) AND (counter, period, holder) IN (
+            SELECT counter, period, holder FROM limit_lease JOIN unwatched ON node = job_node
+            WHERE leased > 0 AND lapses_at > renewed_at + INTERVAL '1 minute' AND lapses_at >= since
+            FOR UPDATE OF limit_lease SKIP LOCKED)
+    )
+    UPDATE stored_object SET job_node = $1::text::uuid,
+        job_until_ms = (extract(epoch FROM now()) * 1000)::bigint + $2::bigint
+    WHERE (id, owner) IN (SELECT id, owner FROM due)
     RETURNING id, owner, kind, provider, credential, endpoint, created_at_ms, expires_at_ms, body,
         job";
 

@@ -14,7 +14,7 @@ use super::shared_database;
 use crate::error::StoreError;
 
 /// Migrations in order, never edited after a release. The first is version 1.
-const MIGRATIONS: [&str; 31] = [
+const MIGRATIONS: [&str; 32] = [
     include_str!("../migrations/postgres/0001_usage_and_cells.sql"),
     include_str!("../migrations/postgres/0002_entities.sql"),
     include_str!("../migrations/postgres/0003_fleet.sql"),
@@ -46,6 +46,7 @@ const MIGRATIONS: [&str; 31] = [
     include_str!("../migrations/postgres/0029_sessions.sql"),
     include_str!("../migrations/postgres/0030_budget_list.sql"),
     include_str!("../migrations/postgres/0031_usage_sums.sql"),
+    include_str!("../migrations/postgres/0032_job_leases.sql"),
 ];
 
 /// The oldest schema version that a Tyr release may know and still use the store after the last

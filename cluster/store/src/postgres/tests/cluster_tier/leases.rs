@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use cluster_core::lease::STRANDED_AFTER;
+use cluster_core::lease::{CLAIM_JOBS_EVERY, JOB_LEASE, STRANDED_AFTER};
 use cluster_core::lease_message::{Claim, LeaseGrant, LeaseRequest, StrandedClaim};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -190,4 +190,46 @@ fn the_id_of_the_store_changes_when_it_may_have_lost_data() {
     server.crash();
     server.resume();
     assert!(first != second && second != id(&server));
+}
+
+#[test]
+fn the_lease_of_a_stopped_process_counts_until_its_jobs_are_taken_over() {
+    let server = postgres::shared();
+    let database = server.database();
+    let store = PostgresStore::open(&config(server, &database)).unwrap();
+    let age = |seconds: u64| {
+        let statement = format!(
+            "UPDATE limit_lease SET renewed_at = renewed_at - interval '{seconds} s',
+                lapses_at = lapses_at - interval '{seconds} s';
+            UPDATE stored_object SET job_until_ms = job_until_ms - {seconds} * 1000"
+        );
+        server.admin(&database, &statement);
+    };
+    // The first node stops with a job, and the second without one. The third crashes with a job, and with a
+    // lease of a `concurrent` limit.
+    let left_for = JOB_LEASE + CLAIM_JOBS_EVERY;
+    let short = Duration::from_secs(10);
+    for (node, amount, ttl) in [(1, 7, left_for), (2, 5, left_for), (3, 3, short)] {
+        let mut claim = lease_request(node, amount).claim;
+        (claim.leased, claim.ttl) = (amount, Some(ttl));
+        let mut record = record(amount);
+        record.objects.extend((node != 2).then(|| StoredObject {
+            job: Some("{}".to_owned()),
+            ..crate::testing::stored_object(&format!("batch-{node}"), "ada")
+        }));
+        store.record_usage(claim.holder, &[record]).unwrap();
+        let (reports, requests) = (vec![claim], Vec::new());
+        store
+            .lease_limits(&LeaseCall { reports, requests })
+            .unwrap();
+    }
+    let taken = || ask(&store, lease_request(4, 0)).taken;
+    assert_eq!(taken(), 15);
+    age(3_600);
+    assert_eq!(taken(), 7);
+    let heir = lease_request(4, 0).claim.holder.node;
+    assert_eq!(store.claim_jobs(heir, JOB_LEASE, 10).unwrap().len(), 2);
+    assert_eq!(taken(), 7, "the node has time to lease the amount");
+    age(21);
+    assert_eq!(taken(), 0);
 }
