@@ -20,6 +20,7 @@ use cluster_core::cell::is_expired;
 use cluster_core::fold::{Folded, is_marker};
 use cluster_core::message::WireCell;
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::sums::SUMS;
 use durable_file::replace_file;
 use policy::{Cell, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ const FORMER_PREFIX: &str = "rights-";
 
 /// Number of lines below which the log is not compacted.
 const SHORT: usize = 10_000;
+
+/// A new file is written in pieces of this size, so that it is never in memory as a whole.
+const WRITE_BYTES: usize = 64 << 10;
 
 /// The file in which one process saves its own and its peers' usage, so that limits still hold after a
 /// restart during a partition. Its methods block on the disk.
@@ -62,6 +66,16 @@ struct CellLogLine {
     version: u64,
     used: u64,
     held: u64,
+    expires_at_ms: u64,
+}
+
+/// A cell of the origin `SUMS`. Version 0.6 drops this kind of line, and would otherwise count it beside the
+/// cells that it includes.
+#[derive(Debug, Serialize, Deserialize)]
+struct SumLine {
+    sum_of: Arc<str>,
+    epoch: i64,
+    used: u64,
     expires_at_ms: u64,
 }
 
@@ -100,7 +114,7 @@ impl CellLog {
             }
             for line in BufReader::new(File::open(entry.path())?).split(b'\n') {
                 let line = line?;
-                if let Some((origin, cell)) = decode(&line) {
+                if let Some((origin, cell)) = decode(&line).or_else(|| decode_sum(&line)) {
                     self.keep(origin, cell);
                 } else if let Some(folded) = decode_folded(&line) {
                     self.fold(&folded);
@@ -170,11 +184,17 @@ impl CellLog {
                 .collect();
             frame::encode(&FoldedLine { folded }, &mut lines);
         }
-        for ((origin, ..), cell) in &self.cells {
-            encode(&mut lines, *origin, cell);
-        }
         let path = self.folder.join(format!("{PREFIX}{}.log", self.me.boot));
-        let write = |file: &mut dyn Write| file.write_all(&lines);
+        let write = |file: &mut dyn Write| {
+            for ((origin, ..), cell) in &self.cells {
+                encode(&mut lines, *origin, cell);
+                if lines.len() >= WRITE_BYTES {
+                    file.write_all(&lines)?;
+                    lines.clear();
+                }
+            }
+            file.write_all(&lines)
+        };
         self.file = Some(replace_file(&path, &path.with_extension("log.new"), write)?);
         self.room = self.cells.len().max(SHORT);
         for earlier in self.earlier.drain(..).filter(|earlier| *earlier != path) {
@@ -187,6 +207,15 @@ impl CellLog {
 }
 
 fn encode(lines: &mut Vec<u8>, origin: Origin, cell: &WireCell) {
+    if origin == SUMS {
+        let line = SumLine {
+            sum_of: Arc::clone(&cell.counter),
+            epoch: cell.epoch,
+            used: cell.used,
+            expires_at_ms: cell.expires_at.0,
+        };
+        return frame::encode(&line, lines);
+    }
     let line = CellLogLine {
         node: origin.node.to_string(),
         boot: origin.boot,
@@ -198,6 +227,19 @@ fn encode(lines: &mut Vec<u8>, origin: Origin, cell: &WireCell) {
         expires_at_ms: cell.expires_at.0,
     };
     frame::encode(&line, lines);
+}
+
+fn decode_sum(line: &[u8]) -> Option<(Origin, WireCell)> {
+    let line: SumLine = frame::decode(line)?;
+    let sum = WireCell {
+        counter: line.sum_of,
+        epoch: line.epoch,
+        ver: 0,
+        used: line.used,
+        held: 0,
+        expires_at: Timestamp(line.expires_at_ms),
+    };
+    Some((SUMS, sum))
 }
 
 fn decode_folded(line: &[u8]) -> Option<Folded> {

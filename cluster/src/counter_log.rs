@@ -25,6 +25,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::sums::SUMS;
 use cluster_store::{ALL_ORIGINS, CellSums};
 use durable_file::replace_file;
 use parking_lot::Mutex;
@@ -93,6 +94,10 @@ struct CounterLogLine<'a> {
     of: Option<(Cow<'a, str>, u64)>,
     #[serde(borrow)]
     cells: Vec<CellEntry<'a>>,
+    /// The cells of the origin `SUMS`. They have their own field, which version 0.6 ignores, because it would
+    /// count them beside the cells that they include.
+    #[serde(skip_serializing_if = "Vec::is_empty", default, borrow)]
+    sums: Vec<CellEntry<'a>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -416,7 +421,7 @@ impl CounterLogContents {
         if let Some((boot, number, to)) = line.read {
             self.offsets.insert((boot, number), to);
         }
-        if line.cells.is_empty() {
+        if line.cells.is_empty() && line.sums.is_empty() {
             return;
         }
         let sums = self.sums.entry(
@@ -425,7 +430,7 @@ impl CounterLogContents {
                 .unwrap_or(ALL_ORIGINS),
         );
         let sums = sums.or_default();
-        for entry in line.cells {
+        for entry in line.cells.into_iter().chain(line.sums) {
             sums.add(Cell {
                 counter: entry.counter.into_owned(),
                 epoch: entry.epoch,
@@ -443,10 +448,15 @@ fn origin_of(node: &str, boot: u64) -> Option<Origin> {
 
 impl<'a> CounterLogLine<'a> {
     fn new(of: Option<Origin>, read: Option<SegmentOffset>, cells: Vec<CellEntry<'a>>) -> Self {
+        let (cells, sums) = match of {
+            Some(SUMS) => (Vec::new(), cells),
+            _ => (cells, Vec::new()),
+        };
         Self {
             read: read.map(|offset| (offset.boot, offset.number, offset.to)),
             of: of.map(|of| (of.node.to_string().into(), of.boot)),
             cells,
+            sums,
         }
     }
 }

@@ -63,7 +63,7 @@ mod user_erasure;
 mod worker;
 
 pub use crate::data_dir::has_had_node;
-pub use cluster_core::cell::{MAX_CELLS, MAX_ORIGINS};
+pub use cluster_core::cell::capacity_for as cell_capacity_for;
 pub use cluster_core::config::{
     BrokerAccess, ClusterConfig, ConsulConfig, DiscoveryConfig, DiscoveryMethod, EtcdConfig,
     KubernetesConfig, KubernetesResource, LeaseConfig, PartitionPolicy, StrictFallback, Task,

@@ -55,6 +55,7 @@ pub(crate) fn cluster_config(name: &str, gossip: SocketAddr, grpc: SocketAddr) -
         partition: PartitionPolicy::Share,
         leases: cluster_core::config::LeaseConfig::default(),
         forget_after: Duration::from_secs(600),
+        max_cells: cluster_core::cell::MAX_CELLS,
         tls: None,
         build: "test".to_owned(),
         tasks: Vec::new(),

@@ -52,6 +52,8 @@ pub struct ClusterConfig {
     /// How long a member may be missing before it is declared dead and its quotas are reassigned. Default 10
     /// min.
     pub forget_after: Duration,
+    /// The most counter cells that this node keeps; see [`crate::cell::capacity_for`].
+    pub max_cells: usize,
     /// The operator's own certificates. `None`: certificates derived from the secret.
     pub tls: Option<TlsFiles>,
     /// Version of this build, for display.

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use policy::Timestamp;
 
-use crate::origin::{NodeKey, Origin};
+use crate::origin::{FIRST_BOOT, NodeKey, Origin};
+use crate::sums::is_sum_or_marker;
 use crate::wire_cell::WireCell;
 
 /// The placeholder origin whose cells hold the summed usage of all ended processes that were folded.
@@ -24,10 +25,6 @@ pub const TOTALS: Origin = Origin {
     node: NodeKey(0),
     boot: 1,
 };
-
-/// The smallest boot number of a real process. Smaller ones stand for totals and edge sites, which are never
-/// folded.
-pub const FIRST_BOOT: u64 = 6;
 
 /// The node key of the `Folded` entry that applies to all nodes without an entry of their own.
 pub const OTHER_NODES: NodeKey = NodeKey(u128::MAX);
@@ -109,12 +106,15 @@ impl Folded {
         self.union(other) == *self
     }
 
-    /// Adds the cells of folded processes to the totals, and removes the markers. `cells` must be a
+    /// Adds the cells of folded processes to the totals, and removes markers and sums. `cells` must be a
     /// consistent snapshot, whose totals cover only processes in this set.
     pub fn collapse(&self, cells: &[(Origin, WireCell)]) -> Vec<(Origin, WireCell)> {
         let mut totals: BTreeMap<(&Arc<str>, i64), WireCell> = BTreeMap::new();
         let mut rest = Vec::new();
-        for (origin, cell) in cells.iter().filter(|(_, cell)| !is_marker(cell)) {
+        for (origin, cell) in cells {
+            if is_marker(cell) || is_sum_or_marker(*origin, cell) {
+                continue;
+            }
             if *origin != TOTALS && !self.contains(*origin) {
                 rest.push((*origin, cell.clone()));
                 continue;

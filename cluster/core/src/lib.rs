@@ -36,6 +36,7 @@ mod replication;
 #[cfg(test)]
 mod simulation;
 pub mod site;
+pub mod sums;
 #[cfg(test)]
 mod testing;
 mod time;

@@ -3,6 +3,7 @@
 //! Frames contain states, never increments, so frames that arrive twice, late or out of order lead to the
 //! same state. Only claims rely on the order of a link, and they expire within a second.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub const CAP_CLAIMS: u64 = 64;
 /// The capability bit of nodes that fold the cells of ended processes.
 pub const CAP_FOLDS: u64 = 128;
 
-/// The capability bit of version 0.7 and later, which read the fields of entities that 0.7 has added.
+/// The capability bit of version 0.7 and later, which read sums and the fields of entities that 0.7 has added.
 pub const CAP_VERSION_0_7: u64 = 256;
 
 /// The capabilities of this version.
@@ -128,6 +129,8 @@ pub enum Frame {
     Claims(ClaimUpdate),
     /// The set of folded processes. Totals that follow on this link include their usage.
     Folded(Folded),
+    /// The processes whose usage is in the sums that follow on this link.
+    Summed(BTreeSet<Origin>),
     /// The sender has just renewed its heartbeat, so the receiver's database must show that.
     HeartbeatRenewed,
     /// The sender has proof that the receiver uses another database. The receiver closes the link.

@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+/// The smallest boot number of a real process. Smaller ones stand for totals, sums and edge sites, which are never
+/// folded.
+pub const FIRST_BOOT: u64 = 6;
+
 /// A node's 128-bit number, drawn once per `data_dir`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeKey(pub u128);

@@ -192,8 +192,9 @@ pub enum DegradedReason {
     UnconfirmedAdmissions,
     /// A clock is off by more than 100 ms.
     ClockSkew { node: String, ms: i64 },
-    /// This node has reached its limit of cells or origins, so some usage of other processes does not count.
-    TooManyCells,
+    /// This node has half of the cells that it can keep. Once it `is_full`, further usage of other nodes
+    /// counts late, because it arrives only as sums from the store.
+    TooManyCells { capacity: usize, is_full: bool },
     /// This node has reached these size limits, and ignores data beyond them.
     BoundReached { bounds: Vec<Bound> },
     /// Discovery returns no node of this cluster, not even this one.
@@ -319,7 +320,7 @@ impl DegradedReason {
             | Self::UnconfirmedAdmissions
             | Self::Discovery
             | Self::BoundReached { .. }
-            | Self::TooManyCells => &[],
+            | Self::TooManyCells { .. } => &[],
         }
     }
 
@@ -341,7 +342,7 @@ impl DegradedReason {
             Self::OutdatedNodes { .. } => "outdated_nodes",
             Self::OtherDatabase { .. } => "other_database",
             Self::ClockSkew { .. } => "clock_skew",
-            Self::TooManyCells => "too_many_cells",
+            Self::TooManyCells { .. } => "too_many_cells",
             Self::BoundReached { .. } => "bound_reached",
             Self::Discovery => "discovery",
         }

@@ -111,3 +111,20 @@ fn a_fold_replaces_cells_by_their_total_in_the_file() {
     expected.insert(1, (run(20), used(4)));
     assert_eq!(CellLog::new(dir.path(), run(40)).load().unwrap(), expected);
 }
+
+#[test]
+fn sums_survive_a_restart_in_lines_that_are_no_cells() {
+    let dir = tempfile::tempdir().unwrap();
+    let sum = |used| WireCell {
+        used,
+        ..cell("a", 0)
+    };
+    let marker = cluster_core::sums::marker(run(7));
+    let (mut log, _) = start(dir.path(), 8);
+    log.append(&[marker.clone(), (SUMS, sum(9))], NOW).unwrap();
+    log.append(&[(SUMS, sum(4))], NOW).unwrap();
+    let text = std::fs::read(&files(dir.path())[0]).unwrap();
+    let mut cells = text.split(|byte| *byte == b'\n').filter_map(decode);
+    assert!(cells.all(|cell| cell == marker), "version 0.6 reads no sum");
+    assert_eq!(start(dir.path(), 9).1, [marker, (SUMS, sum(9))]);
+}

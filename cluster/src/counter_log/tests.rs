@@ -215,3 +215,14 @@ fn lines_of_the_program_before_are_of_nobody() {
     assert!(contents.is_mixed());
     assert_eq!(amount(&cells(contents, NOW), "a"), 7);
 }
+
+#[test]
+fn sums_are_kept_in_a_field_that_version_0_6_ignores() {
+    let dir = tempfile::tempdir().unwrap();
+    let stored = [cell("a", 2), (SUMS, cell("b", 9).1)];
+    CounterLog::new(dir.path()).replace(&stored, &[]);
+    assert_eq!(taken_up(dir.path()).by_origin(NOW), stored);
+    let lines = snapshot(&stored, &[]);
+    let cells = lines.iter().flat_map(|line| &line.cells);
+    assert_eq!(Vec::from_iter(cells.map(|it| it.amount)), [2]);
+}

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use cluster_core::fold::Folded;
 use cluster_core::heartbeat::{DEPARTED_NAME, HeartbeatRow};
 use cluster_core::origin::Origin;
+use cluster_core::sums::LoadBound;
 use cluster_core::{StoreReply, StoreRequest};
 use cluster_net::transport::keys::ClusterKeys;
 use cluster_store::{
@@ -42,6 +43,9 @@ const LEASE: Duration = Duration::from_secs(20);
 
 /// How often the cells of the previous process are read until it has exited.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// A slow read is followed by a pause of this many times its duration, to spare the store.
+const POLL_REST_FACTOR: u32 = 4;
 
 /// How long queued writes to the store are still executed after the driver has ended.
 const LAST_WRITES: Duration = Duration::from_secs(5);
@@ -89,6 +93,9 @@ struct StoreWorkerThread {
     waiting: VecDeque<StoreRequest>,
     /// When the cells of the previous process were last read. `None` once it has exited.
     predecessor_polled_at: Option<Instant>,
+    poll_interval: Duration,
+    /// The bound of the core's last load, which these reads use too.
+    load_bound: LoadBound,
     /// When the driver stopped receiving replies. From then on, only final writes are executed.
     driver_stopped_at: Option<Instant>,
     failures: FailureLog,
@@ -113,6 +120,8 @@ impl StoreWorker {
             replies,
             waiting: VecDeque::new(),
             predecessor_polled_at: is_followed.then(Instant::now),
+            poll_interval: LOOK_EVERY,
+            load_bound: LoadBound::default(),
             driver_stopped_at: None,
             failures: FailureLog::default(),
         };
@@ -159,6 +168,9 @@ impl StoreWorkerThread {
                 None => true,
                 Some(since) => is_final_write(&request) && since.elapsed() < LAST_WRITES,
             };
+            if let StoreRequest::LoadCells(bound) = &request {
+                self.load_bound.clone_from(bound);
+            }
             if is_wanted {
                 let reply = self.parts.handle_request(request, &mut self.failures);
                 self.send_reply(reply);
@@ -179,7 +191,9 @@ impl StoreWorkerThread {
             let Some(predecessor_polled_at) = self.predecessor_polled_at else {
                 return self.requests.recv().ok();
             };
-            let pause = LOOK_EVERY.saturating_sub(predecessor_polled_at.elapsed());
+            let pause = self
+                .poll_interval
+                .saturating_sub(predecessor_polled_at.elapsed());
             match self.requests.recv_timeout(pause) {
                 Ok(request) => return Some(request),
                 Err(RecvTimeoutError::Disconnected) => return None,
@@ -192,11 +206,12 @@ impl StoreWorkerThread {
     /// The last poll is the first successful one after that process has exited.
     fn poll_predecessor(&mut self) {
         let is_there = self.parts.status.taking_over();
-        let reply = self
-            .parts
-            .handle_request(StoreRequest::LoadCells, &mut self.failures);
+        let load = StoreRequest::LoadCells(self.load_bound.clone());
+        let began = Instant::now();
+        let reply = self.parts.handle_request(load, &mut self.failures);
         let failed = matches!(reply, StoreReply::LoadCells(Err(())));
         self.predecessor_polled_at = (is_there || failed).then(Instant::now);
+        self.poll_interval = LOOK_EVERY.max(began.elapsed() * POLL_REST_FACTOR);
         self.send_reply(reply);
     }
 
@@ -236,8 +251,8 @@ impl StoreWorkerConfig {
                 StoreReply::RenewHeartbeat(log.note(self.beat(DEPARTED_NAME)))
             }
             StoreRequest::ReadHeartbeats => StoreReply::ReadHeartbeats(log.note(self.beats())),
-            StoreRequest::LoadCells => {
-                let cells = store.cells_by_origin(self.clock.now());
+            StoreRequest::LoadCells(bound) => {
+                let cells = store.cells_or_sums(self.clock.now(), &bound);
                 StoreReply::LoadCells(log.note(cells).map(wire))
             }
             StoreRequest::FlushCells(cells) => {

@@ -68,7 +68,7 @@ impl ClusterJoin {
         } = context;
         let starts_empty = empty || matches!(local_cells, LocalCells::Nothing);
         let (ahead_of_store, least_offset_ms) = match local_cells {
-            LocalCells::NotNeeded => compare_clocks(&*clock, &*store),
+            LocalCells::Loaded(_) => compare_clocks(&*clock, &*store),
             _ => (Duration::ZERO, None),
         };
         let clock = Arc::new(ClusterClock::new(clock));

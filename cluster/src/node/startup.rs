@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cluster_core::is_ahead;
 use cluster_core::origin::Origin;
+use cluster_core::sums::SUMS;
 use cluster_store::audit::AuditKey;
 use cluster_store::{
     CellLoadOptions, PostgresStore, RecordPosition, SqliteStore, Store, StoreError, sums,
@@ -128,6 +129,8 @@ pub(super) struct InitialCells {
     /// The cells per origin, if they come from the local copy. The flag is true if some of them
     /// have no origin.
     local_cells: Option<(Vec<(Origin, Cell)>, bool)>,
+    /// What the store has returned for a cluster, if that has sums.
+    sums: Option<Vec<(Origin, Cell)>>,
 }
 
 impl InitialCells {
@@ -147,10 +150,12 @@ impl InitialCells {
         if let Some(counter_log) = counter_log {
             counter_log.replace(&loaded.by_origin, &[]);
         }
+        let has_sums = loaded.by_origin.iter().any(|(origin, _)| *origin == SUMS);
         Ok(Self {
             cells: loaded.cells(),
             position: loaded.position,
             local_cells: None,
+            sums: has_sums.then_some(loaded.by_origin),
         })
     }
 
@@ -162,6 +167,7 @@ impl InitialCells {
             cells: sums(&by_origin),
             position: RecordPosition::default(),
             local_cells: Some((by_origin, is_mixed)),
+            sums: None,
         }
     }
 
@@ -182,7 +188,7 @@ impl InitialCells {
     pub(super) fn take_local_cells(&mut self) -> LocalCells {
         self.cells = Vec::new();
         match self.local_cells.take() {
-            None => LocalCells::NotNeeded,
+            None => LocalCells::Loaded(self.sums.take()),
             Some((_, true)) => LocalCells::Nothing,
             Some((cells, false)) => LocalCells::Cells(cells),
         }
@@ -192,8 +198,9 @@ impl InitialCells {
 /// The usage from this node's disk that the cluster starts with if the store is unreachable.
 #[derive(Debug)]
 pub(super) enum LocalCells {
-    /// The store is reachable, so the cluster loads the cells from it.
-    NotNeeded,
+    /// The store is reachable, so the cluster loads the cells from it. With a large table, that may take
+    /// longer than a starting node waits, so it begins with the sums that were just read.
+    Loaded(Option<Vec<(Origin, Cell)>>),
     Nothing,
     Cells(Vec<(Origin, Cell)>),
 }
@@ -202,7 +209,8 @@ impl LocalCells {
     pub(super) fn cells(self) -> Option<Vec<(Origin, Cell)>> {
         match self {
             Self::Cells(cells) => Some(cells),
-            Self::NotNeeded | Self::Nothing => None,
+            Self::Loaded(sums) => sums,
+            Self::Nothing => None,
         }
     }
 }

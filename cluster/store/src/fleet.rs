@@ -17,6 +17,7 @@ use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
+use cluster_core::sums::LoadBound;
 use cluster_core::view::ForgottenLeases;
 use policy::{Cell, Timestamp};
 
@@ -50,6 +51,16 @@ pub trait ClusterStore {
     /// origin) on one limit in one period. Each has the larger of the total that the process reported and the
     /// sum of its usage records.
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError>;
+
+    /// Like [`Self::cells_by_origin`], but returns sums and their markers if there are too many cells
+    /// (`cluster_core::sums`).
+    fn cells_or_sums(
+        &self,
+        now: Timestamp,
+        _bound: &LoadBound,
+    ) -> Result<Vec<(Origin, Cell)>, StoreError> {
+        self.cells_by_origin(now)
+    }
 
     /// Stores the usage totals that processes report: each stored cell is raised to `used`, if that is
     /// larger. The usage records behind a total may arrive later, and do not count twice.
@@ -111,7 +122,7 @@ pub trait ClusterStore {
         Ok(None)
     }
 
-    /// Returns how often the connection of [`ClusterStore::listen`] has reconnected. After a reconnect, the
+    /// Returns how often a lost connection was replaced since [`ClusterStore::listen`]. After a reconnect, the
     /// database may be another one, as after a failover, although no call has failed.
     fn reconnects(&self) -> u64 {
         0

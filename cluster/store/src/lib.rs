@@ -155,7 +155,8 @@ pub struct CellLoadOptions {
     /// Cells that expire up to this time are omitted.
     pub now: Timestamp,
     /// Returns cells per origin. Otherwise the database sums them up, so that a start reads one row
-    /// per counter regardless of the number of earlier processes.
+    /// per counter regardless of the number of earlier processes. If there are too many, Postgres returns
+    /// sums and their markers for all processes but `tailed_origin` (`cluster_core::sums`).
     pub per_origin: bool,
     /// The process whose later records the caller will read from [`LoadedCells::position`] on. Other
     /// processes may write at the same time, so the position is exact only for this process. With

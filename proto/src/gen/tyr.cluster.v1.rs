@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 32"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -70,6 +70,9 @@ pub mod frame {
         HeartbeatRenewed(super::HeartbeatRenewed),
         #[prost(message, tag = "29")]
         OtherDatabase(super::OtherDatabase),
+        /// the processes that the following sums include, without versions
+        #[prost(message, tag = "32")]
+        Summed(super::Digest),
     }
 }
 /// One process of one node.

@@ -3,14 +3,15 @@
 //!
 //! Merging is commutative, associative and idempotent, and a cell's settled total never decreases.
 //! Cells may therefore arrive twice, late, out of order or over any path. `CellStore` holds the
-//! cells of all origins, including this process. It is bounded: beyond `CellStore::most` new
-//! cells of ended processes are rejected. Live processes, totals and sites have as much room again, so
-//! that history never keeps nodes from sharing their current usage.
+//! cells of all origins, including this process. It is bounded: the cells of ended processes become
+//! [sums](crate::sums) early, and a full store rejects new cells of all processes, whose usage then arrives as
+//! sums too. Totals, sums and sites have as much room again.
 //!
 //! For example, node A publishes a cell with 3 used in version 1, and then with 7 used in version 2. A peer
 //! counts 7 for A, in whichever order and however often the two arrive.
 
 mod origin_cells;
+mod packed;
 mod slots;
 
 #[cfg(test)]
@@ -23,15 +24,24 @@ use policy::Timestamp;
 
 pub(crate) use self::origin_cells::{CellState, OriginCells};
 pub(crate) use self::slots::{Slot, Slots, in_turn};
-use crate::fold::{FIRST_BOOT, TOTALS};
+use crate::fold::TOTALS;
 use crate::origin::Origin;
+use crate::sums::{SUMS, is_process};
 
-/// The most cells that a node keeps, of all processes together. A cell is what one process has counted on one
-/// counter in one epoch. Cells of live processes, totals and sites are accepted up to twice this number.
-pub const MAX_CELLS: usize = 1_000_000;
+/// The most cells that a node keeps, however much memory it has. A cell is what one process has counted on one
+/// counter in one epoch.
+pub const MAX_CELLS: usize = 16_000_000;
 
-/// The most origins (runs of a node) whose cells a node keeps. Ended runs count until their usage is folded
-/// into totals. Live processes, totals and sites are accepted up to twice this number.
+/// The memory of a cell in bytes, on average over packed and recently changed ones.
+const CELL_BYTES: u64 = 40;
+
+/// Returns how many cells a node keeps if they may take this much memory.
+pub fn capacity_for(bytes: u64) -> usize {
+    usize::try_from(bytes / CELL_BYTES).map_or(MAX_CELLS, |cells| cells.min(MAX_CELLS))
+}
+
+/// The most origins (runs of a node) whose cells a node keeps. Ended runs count until they are summed
+/// or folded. Live processes, totals and sites are accepted up to twice this number.
 pub const MAX_ORIGINS: usize = 4_096;
 
 /// The largest amount that is accepted in a cell. With larger ones, the sum over all processes could overflow
@@ -143,12 +153,12 @@ impl CellStore {
         if !self.has_room_for(origin) {
             return Merged::Refused;
         }
-        let is_full = self.count >= self.most.saturating_mul(self.room_factor(origin));
+        let is_full = self.count >= self.most * if is_process(origin) { 1 } else { 2 };
         let cells = self.origins.entry(origin).or_default();
         if is_full && cells.state(key).is_none() {
             return Merged::Refused;
         }
-        state.used = state.used.min(if origin == TOTALS {
+        state.used = state.used.min(if origin == TOTALS || origin == SUMS {
             MAX_TOTAL
         } else {
             MAX_AMOUNT
@@ -249,8 +259,7 @@ impl CellStore {
         }
     }
 
-    /// Sets the live processes, whose cells are still accepted when there is no room for cells of ended
-    /// processes.
+    /// Sets the live processes, which are still accepted when there are too many ended ones.
     pub(crate) fn set_live(&mut self, live: BTreeSet<Origin>) {
         self.live = live;
     }
@@ -258,8 +267,45 @@ impl CellStore {
     /// Removes an origin, and returns its cells.
     pub(crate) fn remove(&mut self, origin: Origin) -> OriginCells {
         let cells = self.origins.remove(&origin).unwrap_or_default();
-        self.count -= cells.iter().count();
+        self.count -= cells.len();
         cells
+    }
+
+    pub(crate) fn remove_cell(&mut self, origin: Origin, key: CellKey) -> Option<CellState> {
+        let state = self.origins.get_mut(&origin)?.remove(key)?;
+        self.count -= 1;
+        Some(state)
+    }
+
+    /// Removes and returns the cells of an origin for which `is_taken` is true. The others count as
+    /// incomplete from then on.
+    pub(crate) fn take_cells(
+        &mut self,
+        origin: Origin,
+        is_taken: impl Fn(CellKey, CellState) -> bool,
+    ) -> Vec<(CellKey, CellState)> {
+        let cells = self.origins.remove(&origin).unwrap_or_default();
+        let (taken, kept): (Vec<_>, Vec<_>) = cells
+            .iter()
+            .partition(|(key, state)| is_taken(*key, *state));
+        self.count -= taken.len();
+        if taken.is_empty() && !kept.is_empty() {
+            self.origins.insert(origin, cells);
+            return taken;
+        }
+        for (key, state) in kept {
+            self.origins.entry(origin).or_default().merge(key, state);
+        }
+        taken
+    }
+
+    /// Returns the number of cells beyond which new ones of processes are rejected.
+    pub(crate) fn capacity(&self) -> usize {
+        self.most
+    }
+
+    pub(crate) fn origin_count(&self) -> usize {
+        self.origins.len()
     }
 
     /// Returns true if more than a tenth of the capacity for cells and for origins is free.
@@ -268,17 +314,10 @@ impl CellStore {
             && self.origins.len() < MAX_ORIGINS - MAX_ORIGINS / 10
     }
 
-    fn room_factor(&self, origin: Origin) -> usize {
-        if origin.boot < FIRST_BOOT || self.live.contains(&origin) {
-            2
-        } else {
-            1
-        }
-    }
-
     fn has_room_for(&self, origin: Origin) -> bool {
+        let has_priority = !is_process(origin) || self.live.contains(&origin);
         self.origins.contains_key(&origin)
-            || self.origins.len() < MAX_ORIGINS * self.room_factor(origin)
+            || self.origins.len() < MAX_ORIGINS * if has_priority { 2 } else { 1 }
     }
 }
 

@@ -56,6 +56,36 @@ fn any_state() -> impl Strategy<Value = CellState> {
 
 proptest! {
     #[test]
+    fn packing_changes_nothing(
+        steps in prop::collection::vec((0_u8..20, 0_i64..3, 0_u8..8), 0..300),
+        after in 0_u64..300,
+    ) {
+        let (mut cells, mut model) = (OriginCells::default(), BTreeMap::<CellKey, CellState>::new());
+        for ((number, epoch, action), ver) in steps.into_iter().zip(1..) {
+            let key = (slot(number), epoch);
+            if action < 2 {
+                prop_assert_eq!(cells.remove(key), model.remove(&key));
+                continue;
+            }
+            let new = state(if action == 2 { 0 } else { ver }, ver, u64::from(action == 3));
+            let before = model.get(&key).copied();
+            let merged = before.map_or(new, |before| before.merged_with(new));
+            model.insert(key, merged);
+            prop_assert_eq!(cells.merge(key, new), (before, merged));
+        }
+        let mut all = Vec::from_iter(model);
+        prop_assert_eq!(cells.len(), all.len());
+        prop_assert_eq!(&Vec::from_iter(cells.iter()), &all);
+        prop_assert_eq!(cells.of(slot(3)).count(), all.iter().filter(|it| it.0.0 == slot(3)).count());
+        let from = (slot(5), 1);
+        let unversioned = all.iter().copied().filter(|(key, state)| *key > from && state.ver == 0);
+        prop_assert_eq!(cells.page(Some(from), 99, false), Vec::from_iter(unversioned));
+        all.retain(|(_, state)| state.ver > after);
+        all.sort_by_key(|(_, state)| state.ver);
+        prop_assert_eq!(Vec::from_iter(cells.newer(after)), all);
+    }
+
+    #[test]
     fn joining_is_commutative_associative_and_idempotent(
         a in any_state(), b in any_state(), c in any_state()
     ) {

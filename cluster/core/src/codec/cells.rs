@@ -18,6 +18,10 @@ use crate::origin::Origin;
 /// The most counter names in the name table of one link.
 pub(super) const MAX_COUNTER_NAMES: usize = 65_536;
 
+/// The number of names beyond which the sender clears the table. Each link has a table in each direction, so
+/// with [`MAX_COUNTER_NAMES`] these would take 250 MB on each of 30 nodes.
+pub(super) const MAX_SENT_NAMES: usize = 4_096;
+
 /// The total size of the counter names, in bytes, beyond which the sender clears the link's name table.
 pub(super) const TEXT_BYTES: usize = 8 << 20;
 
@@ -57,7 +61,7 @@ impl CounterTextEncoder {
     pub(super) fn encode(&mut self, mut batch: CellBatch) -> Vec<wire::CellBatch> {
         batch.cells.retain(|cell| is_sendable(&cell.counter));
         let more: usize = batch.cells.iter().map(|cell| cell.counter.len()).sum();
-        let full = self.numbers.len() + batch.cells.len() > MAX_COUNTER_NAMES
+        let full = self.numbers.len() + batch.cells.len() > MAX_SENT_NAMES
             || self.bytes + more > TEXT_BYTES;
         if full && !self.numbers.is_empty() {
             *self = Self {

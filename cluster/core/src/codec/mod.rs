@@ -81,6 +81,7 @@ pub fn weight(frame: &wire::Frame) -> usize {
         Some(
             Body::Digest(wire::Digest { seen })
             | Body::Folded(wire::Digest { seen })
+            | Body::Summed(wire::Digest { seen })
             | Body::Relay(wire::Relay { seen })
             | Body::Ack(wire::Ack { seen }),
         ) => seen.len(),
@@ -176,6 +177,9 @@ fn body_of(frame: Frame) -> Result<Body, CellBatch> {
         Frame::Claims(update) => Body::Claims(claims::update_to(update)),
         Frame::Folded(folded) => Body::Folded(wire::Digest {
             seen: seen_to(folded.entries().map(|entry| (entry, 0)).collect()),
+        }),
+        Frame::Summed(processes) => Body::Summed(wire::Digest {
+            seen: seen_to(processes.into_iter().map(|process| (process, 0)).collect()),
         }),
         Frame::HeartbeatRenewed => Body::HeartbeatRenewed(wire::HeartbeatRenewed {}),
         Frame::OtherDatabase => Body::OtherDatabase(wire::OtherDatabase {}),
@@ -294,6 +298,9 @@ impl FrameDecoder {
             Body::Folded(wire::Digest { seen }) => Frame::Folded(Folded::from_entries(
                 seen_from(seen)?.into_iter().map(|(entry, _)| entry),
             )),
+            Body::Summed(wire::Digest { seen }) => {
+                Frame::Summed(seen_from(seen)?.into_iter().map(|(it, _)| it).collect())
+            }
             Body::HeartbeatRenewed(wire::HeartbeatRenewed {}) => Frame::HeartbeatRenewed,
             Body::OtherDatabase(wire::OtherDatabase {}) => Frame::OtherDatabase,
             Body::Drain(wire::Drain {}) => Frame::Drain,

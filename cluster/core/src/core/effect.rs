@@ -12,6 +12,7 @@ use crate::heartbeat::KnownNodes;
 use crate::lease::LeaseEffect;
 use crate::message::{Frame, Notice, Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
+use crate::sums::LoadBound;
 
 /// An action for the driver. No effect waits for another.
 #[derive(Clone, Debug)]
@@ -122,8 +123,8 @@ pub enum StoreRequest {
     FinalHeartbeat,
     /// Read the heartbeat rows of all nodes.
     ReadHeartbeats,
-    /// Read the unexpired cells of all origins.
-    LoadCells,
+    /// Read the unexpired cells of all origins, or their sums if there are too many.
+    LoadCells(LoadBound),
     /// Raise the stored cells to these values. A batch has at most 2,000 cells. If it contains the totals of
     /// ended processes, it also has empty marker cells that say which processes they include.
     FlushCells(Vec<(Origin, WireCell)>),
@@ -163,7 +164,7 @@ impl StoreRequest {
         match self {
             Self::RenewHeartbeat | Self::FinalHeartbeat => StoreReply::RenewHeartbeat(Err(())),
             Self::ReadHeartbeats => StoreReply::ReadHeartbeats(Err(())),
-            Self::LoadCells => StoreReply::LoadCells(Err(())),
+            Self::LoadCells(_) => StoreReply::LoadCells(Err(())),
             Self::FlushCells(cells) => StoreReply::FlushCells {
                 cells,
                 result: Err(()),

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use super::peer_links::peer::Peer;
 use super::{Core, Effect, Now, StoreRequest};
-use crate::fold::{FIRST_BOOT, Folded, OTHER_NODES, TOTALS};
+use crate::fold::{Folded, OTHER_NODES, TOTALS};
 use crate::heartbeat::HEARTBEAT_KEPT;
 use crate::message::{CAP_FOLDS, Frame, WireCell};
-use crate::origin::{NodeKey, Origin};
+use crate::origin::{FIRST_BOOT, NodeKey, Origin};
+use crate::sums::{self, SUMS};
 
 /// How long after a process shut down, or its node restarted, its usage is folded into the totals. That
 /// leaves time for a long drain, and for an operator to inspect its leases. A process that only went silent
@@ -44,8 +45,8 @@ impl Core {
         }
         self.folding.next = now.mono + FOLD_EVERY;
         let proposal = self.ended_processes(now).union(self.counter_sync.folded());
-        let mut origins = self.counter_sync.cells().origins();
-        if self.folding.is_unfinished || origins.any(|(origin, _)| proposal.contains(origin)) {
+        let is_ended = |origin| proposal.contains(origin);
+        if self.folding.is_unfinished || self.counter_sync.known_origins().any(is_ended) {
             self.folding.next = Duration::MAX;
             self.local.request_store(StoreRequest::Fold(proposal));
         }
@@ -61,7 +62,7 @@ impl Core {
             && self.local.lacking(CAP_FOLDS).is_empty()
     }
 
-    fn ended_processes(&self, now: Now) -> Folded {
+    pub(super) fn ended_processes(&self, now: Now) -> Folded {
         let before = |time: u64, age: Duration| time.saturating_sub(age.as_secs() * 1_000);
         let live = self
             .local
@@ -83,9 +84,8 @@ impl Core {
         // A start that is old enough shows that all earlier processes of its node have ended.
         let known = self
             .counter_sync
-            .cells()
-            .origins()
-            .map(|(it, _)| (it.node, it.boot));
+            .known_origins()
+            .map(|it| (it.node, it.boot));
         let starts = known.chain(latest.iter().map(|(node, (boot, _))| (*node, *boot)));
         for (node, boot) in
             starts.filter(|(_, boot)| (FIRST_BOOT..=before(now.wall.0, FOLD_AFTER)).contains(boot))
@@ -146,32 +146,38 @@ impl Core {
     }
 
     /// Merges all cells that the store or a local file had at one moment. Returns these cells with the folded
-    /// processes collapsed into totals.
+    /// processes collapsed into totals, and without sums.
     pub(super) fn merge_snapshot(
         &mut self,
-        cells: &[(Origin, WireCell)],
+        snapshot: &[(Origin, WireCell)],
         now: Now,
     ) -> Vec<(Origin, WireCell)> {
-        let folded = Folded::of(cells);
+        let folded = Folded::of(snapshot);
         if let Some(folded) = &folded {
             self.adopt_folded(folded, now);
         }
-        let mut cells = self.counter_sync.folded().collapse(cells);
+        let mut cells = self.counter_sync.folded().collapse(snapshot);
         // Version 0.5 writes totals without saying which processes they include.
         cells.retain(|(origin, _)| *origin != TOTALS || folded.is_some());
         self.counter_sync.note_live(&self.local);
         self.counter_sync
             .on_stored_cells(&cells, now, &mut self.local);
+        let sums = snapshot.iter().filter(|(origin, _)| *origin == SUMS);
+        let (processes, sums) = (sums::processes_of(snapshot), sums.map(|(_, sum)| sum));
+        self.counter_sync.merge_sums(&processes, sums, now.wall);
         cells
     }
 
     /// Merges a load from the store. On the first load, it also queues known cells that the store lacks.
     pub(super) fn merge_load(&mut self, cells: &[(Origin, WireCell)], now: Now) {
+        // The load's own cells call for no further load, unless there was no room for them.
+        let needs_load = self.counter_sync.summed.needs_load;
         let counted = self.merge_snapshot(cells, now);
+        self.counter_sync.summed.needs_load = needs_load || self.counter_sync.is_full();
         let folded = self.counter_sync.folded();
-        self.folding.is_unfinished |= cells
-            .iter()
-            .any(|(origin, cell)| cell.used > 0 && folded.contains(*origin));
+        self.folding.is_unfinished |= cells.iter().any(|(origin, cell)| {
+            (cell.used > 0 || sums::is_sum_or_marker(*origin, cell)) && folded.contains(*origin)
+        });
         if !self.ready.has_loaded() {
             // If this node's files have more usage than the store, the store was restored while the node was
             // stopped.

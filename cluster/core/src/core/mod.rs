@@ -97,6 +97,8 @@ pub struct CoreConfig {
     pub partition: PartitionPolicy,
     pub leases: LeaseConfig,
     pub forget_after: Duration,
+    /// The capacity of the table of cells.
+    pub max_cells: usize,
     pub tasks: Vec<Task>,
     /// True if other nodes are expected. Otherwise the node does not wait for any.
     pub seeds_expected: bool,
@@ -172,7 +174,7 @@ impl Core {
             claims: Claims::new(config.me.node),
             fleet_at: None,
             fair_balancer: FairBalancer::new(Arc::clone(&counters)),
-            counter_sync: CounterSync::new(config.me, counters, mono),
+            counter_sync: CounterSync::new(config.me, counters, config.max_cells, mono),
             limit_evaluator: LimitEvaluator::new(),
             cell_log: CellLogSync::default(),
             folding: Folding::default(),

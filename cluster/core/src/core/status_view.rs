@@ -258,8 +258,10 @@ impl Core {
         if !nodes.is_empty() {
             reasons.push(DegradedReason::OutdatedNodes { nodes });
         }
-        if self.counter_sync.is_full() {
-            reasons.push(DegradedReason::TooManyCells);
+        let is_full = self.counter_sync.is_full();
+        if is_full || self.counter_sync.is_half_full() {
+            let capacity = self.counter_sync.cells().capacity();
+            reasons.push(DegradedReason::TooManyCells { capacity, is_full });
         }
         let bounds = self.reached_bounds(now);
         if !bounds.is_empty() {

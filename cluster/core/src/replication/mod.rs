@@ -23,6 +23,7 @@ use crate::cell::{CellKey, CellState, CellStore};
 use crate::fold::{Folded, TOTALS};
 use crate::message::{BATCH_CELLS, CellBatch, WireCell};
 use crate::origin::Origin;
+use crate::sums::SUMS;
 
 /// Most unacknowledged batches of one origin.
 const MAX_UNACKNOWLEDGED_BATCHES: usize = 8;
@@ -71,6 +72,8 @@ pub(crate) struct LinkSync {
     relayed_until: Duration,
     has_sent_caught_up: bool,
     lag: WindowMax,
+    /// The processes whose usage the peer's next sums include.
+    pub(crate) summed: Option<BTreeSet<Origin>>,
 }
 
 impl LinkSync {
@@ -88,6 +91,7 @@ impl LinkSync {
             relayed_until: Duration::ZERO,
             has_sent_caught_up: false,
             lag: WindowMax::default(),
+            summed: None,
         }
     }
 
@@ -116,10 +120,10 @@ impl LinkSync {
             }
             let versioned = cells.seen() > known.unwrap_or(0);
             let unversioned = known.is_none() && !cells.page(None, 1, false).is_empty();
-            // Totals and the cells of this node's earlier processes can grow without a new version, so send
-            // them all.
-            let past =
-                first && (self.is_predecessor(origin) || origin == TOTALS) && !cells.is_empty();
+            // Totals, sums and the cells of this node's earlier processes can grow without a new version, so
+            // send them all.
+            let grows = self.is_predecessor(origin) || origin == TOTALS || origin == SUMS;
+            let past = first && grows && !cells.is_empty();
             if !versioned && !unversioned && !past {
                 continue;
             }

@@ -4,7 +4,7 @@
 //! is over or by its holder, an outcome of an older term than the stored one is refused. Its own
 //! clock is the true one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use crate::lease::escrow::LeaseState;
 use crate::lease_message::{LeaseCall, LeaseGrants, StrandedClaim};
 use crate::message::{Outcome, WireCell};
 use crate::origin::{NodeKey, Origin};
+use crate::sums::{LoadBound, MAX_UNSUMMED_ORIGINS, SUMS, is_process, marker};
 
 /// How long a term lasts unless it is renewed.
 const LEASE: Duration = Duration::from_secs(20);
@@ -107,11 +108,9 @@ impl Database {
                 StoreReply::RenewHeartbeat(Ok(()))
             }
             StoreRequest::ReadHeartbeats => StoreReply::ReadHeartbeats(Ok(self.rows(now))),
-            StoreRequest::LoadCells => {
-                let cells = self
-                    .live_cells(now)
-                    .into_iter()
-                    .chain(self.folded.markers());
+            StoreRequest::LoadCells(bound) => {
+                let cells = within(&bound, self.live_cells(now)).into_iter();
+                let cells = cells.chain(self.folded.markers());
                 StoreReply::LoadCells(Ok(cells.collect()))
             }
             StoreRequest::Fold(ended) => {
@@ -386,4 +385,23 @@ impl Database {
             .cloned()
             .collect()
     }
+}
+
+/// Replaces the cells of processes and the totals by sums if there are too many, as Postgres does.
+fn within(bound: &LoadBound, mut cells: Vec<(Origin, WireCell)>) -> Vec<(Origin, WireCell)> {
+    let mut origins: BTreeSet<Origin> = cells.iter().map(|(origin, _)| *origin).collect();
+    if cells.len() <= bound.max_cells && origins.len() <= MAX_UNSUMMED_ORIGINS {
+        return cells;
+    }
+    cells.retain(|(origin, _)| !bound.linked.contains(origin));
+    origins.retain(|origin| is_process(*origin) && !bound.linked.contains(origin));
+    let mut sums = BTreeMap::<_, WireCell>::new();
+    for (_, cell) in cells.extract_if(.., |(it, _)| *it == TOTALS || is_process(*it)) {
+        sums.entry((Arc::clone(&cell.counter), cell.epoch))
+            .and_modify(|sum| sum.used += cell.used)
+            .or_insert(cell);
+    }
+    cells.extend(sums.into_values().map(|sum| (SUMS, sum)));
+    cells.extend(origins.into_iter().map(marker));
+    cells
 }

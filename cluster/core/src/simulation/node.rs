@@ -45,6 +45,7 @@ pub(super) struct SimNode {
     pub(super) clock: NodeClock,
     /// False for a node of version 0.5.
     pub(super) confirms_claims: bool,
+    pub(super) max_cells: usize,
     pub(super) partition: PartitionPolicy,
     pub(super) leases: LeaseConfig,
     /// True while it does not reach the database.
@@ -133,6 +134,7 @@ impl SimNode {
             addr: address(number),
             clock,
             confirms_claims: true,
+            max_cells: crate::cell::MAX_CELLS,
             host_gone: false,
             last_process_id: 0,
             last_boot: 0,
@@ -228,6 +230,7 @@ impl SimNode {
             sync_interval: SYNC,
             partition: self.partition,
             forget_after: Duration::from_secs(600),
+            max_cells: self.max_cells,
             tasks: vec![
                 task("prices", TaskScope::Cluster),
                 task("models", TaskScope::Region),

@@ -60,6 +60,7 @@ fn core_config(
         sync_interval: config.sync_interval,
         partition: config.partition,
         forget_after: config.forget_after,
+        max_cells: config.max_cells,
         tasks: config.tasks.clone(),
         seeds_expected: configured_nodes(config) > 1,
         are_nodes_ephemeral: config.brokers.is_some(),

@@ -103,7 +103,8 @@ fn every_request_has_its_answer() {
         panic!("the cells")
     };
     assert_eq!((cells, result), (told(9), Ok(())));
-    let StoreReply::LoadCells(Ok(cells)) = send(StoreRequest::LoadCells) else {
+    let StoreReply::LoadCells(Ok(cells)) = send(StoreRequest::LoadCells(LoadBound::default()))
+    else {
         panic!("cells")
     };
     assert_eq!(used(&cells), [(ME, 9, 0, 0)]);
@@ -233,7 +234,9 @@ fn what_has_a_deadline_goes_first() {
     store_worker
         .send(StoreRequest::FlushCells(told(1)))
         .unwrap();
-    store_worker.send(StoreRequest::LoadCells).unwrap();
+    store_worker
+        .send(StoreRequest::LoadCells(LoadBound::default()))
+        .unwrap();
     store_worker.send(acquire_lease("t")).unwrap();
     store_worker.send(StoreRequest::RenewHeartbeat).unwrap();
     drop(hang);
@@ -278,7 +281,9 @@ fn what_was_asked_before_the_end_is_written() {
     let bench = Bench::new();
     let (store_worker, answers) = bench.start(None);
     let hang = bench.store.gate.lock().unwrap();
-    store_worker.send(StoreRequest::LoadCells).unwrap();
+    store_worker
+        .send(StoreRequest::LoadCells(LoadBound::default()))
+        .unwrap();
     store_worker
         .send(StoreRequest::FlushCells(told(4)))
         .unwrap();
@@ -361,7 +366,11 @@ fn a_panic_of_the_thread_ends_the_process() {
         fatal: |why| ENDED.lock().unwrap().push(why.to_owned()),
     };
     let store_worker = StoreWorker::start(parts, replies).unwrap();
-    assert!(store_worker.send(StoreRequest::LoadCells).is_ok());
+    assert!(
+        store_worker
+            .send(StoreRequest::LoadCells(LoadBound::default()))
+            .is_ok()
+    );
     store_worker.stop();
     let why = ["the thread tyr-cluster-store panicked".to_owned()];
     assert_eq!(*ENDED.lock().unwrap(), why);

@@ -17,6 +17,7 @@ use cluster_core::fold::{Folded, TOTALS, is_marker};
 use cluster_core::message::WireCell;
 use cluster_core::origin::Origin;
 use cluster_core::site::SITE_BOOT;
+use cluster_core::sums::is_sum_or_marker;
 use policy::Timestamp;
 use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
@@ -161,7 +162,9 @@ pub(super) async fn raise(client: &mut Client, cells: &[(Origin, WireCell)]) -> 
         fold::extend(client, ended).await?;
     }
     let counts = |(origin, cell): &&(Origin, WireCell)| {
-        !is_marker(cell) && (*origin != TOTALS || of_totals.is_some())
+        !is_marker(cell)
+            && !is_sum_or_marker(*origin, cell)
+            && (*origin != TOTALS || of_totals.is_some())
     };
     let cells: Vec<_> = cells.iter().filter(counts).cloned().collect();
     let totals = cells.iter().filter(|(origin, _)| *origin == TOTALS);

@@ -40,8 +40,7 @@ pub struct PostgresConfig {
     /// Whether the login is bound to the TLS connection (SCRAM channel binding). By default it is,
     /// if the server supports that.
     pub(super) channel_binding: ChannelBinding,
-    /// Maximum number of connections, at least 1. Default: 4. In a cluster one of several
-    /// connections waits for notifications.
+    /// Maximum number of connections, at least 1. Default: 3.
     pub pool: usize,
     /// Migrates an older schema at the start (default). If false, an older schema is an error.
     pub migrate: bool,
@@ -104,7 +103,7 @@ pub enum PostgresUrlError {
     Option,
 }
 
-const DEFAULT_POOL: usize = 4;
+const DEFAULT_POOL: usize = 3;
 const DEFAULT_PORT: u16 = 5432;
 
 impl PostgresConfig {
@@ -313,7 +312,7 @@ mod tests {
         assert_eq!(config.password.as_deref(), Some("p/w"));
         assert_eq!(
             (config.tls, config.pool, config.migrate),
-            (TlsMode::VerifyCa, 4, true)
+            (TlsMode::VerifyCa, 3, true)
         );
         assert!(!format!("{config:?}").contains("p/w"));
 

@@ -25,10 +25,11 @@ use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::config::PostgresConfig;
+use super::listener::{LISTEN, Listener};
 use super::login::{Login, Server};
 use super::pooler;
+use crate::damage;
 use crate::error::StoreError;
-use crate::{EntityChangeNotifier, damage};
 
 /// Time limit for a complete connection to one host: address, TLS, password, session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +69,7 @@ pub(super) struct Direct {
 }
 
 /// Adapts a [`Connector`] to `deadpool_postgres`, which calls it to open the connections of the pool.
-pub(super) struct Pooled(pub(super) Arc<Connector>);
+pub(super) struct Pooled(pub(super) Arc<Connector>, pub(super) Arc<Listener>);
 
 /// An error of the database, displayed in one line: its message and code, or its causes.
 #[derive(Debug, thiserror::Error)]
@@ -98,10 +99,9 @@ impl Connector {
         self.config.servers().map(|_| CONNECT_TIMEOUT).sum()
     }
 
-    /// Opens a connection outside of the pool within the time limit. Calls `notifier` for each
-    /// notification that it receives.
-    pub(super) async fn direct(&self, notifier: EntityChangeNotifier) -> Option<Direct> {
-        let connecting = tokio::time::timeout(self.time_limit(), self.connect(Some(notifier)));
+    /// Opens a connection outside of the pool within the time limit.
+    pub(super) async fn direct(&self) -> Option<Direct> {
+        let connecting = tokio::time::timeout(self.time_limit(), self.connect(None));
         let (client, task) = connecting.await.ok()?.ok()?;
         Some(Direct { client, task })
     }
@@ -136,9 +136,9 @@ impl Connector {
 
     async fn connect(
         &self,
-        notifier: Option<EntityChangeNotifier>,
+        listener: Option<Arc<Listener>>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
-        let (client, task) = self.log_in(notifier).await?;
+        let (client, task) = self.log_in(listener).await?;
         client.batch_execute(SESSION).await?;
         if let Some(schema) = &self.schema {
             client
@@ -150,7 +150,7 @@ impl Connector {
 
     async fn log_in(
         &self,
-        notifier: Option<EntityChangeNotifier>,
+        listener: Option<Arc<Listener>>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
         let login = self.current_login().await;
         let Login { servers, tls } = &*login;
@@ -163,7 +163,7 @@ impl Connector {
             if self.accepts_standbys {
                 settings.target_session_attrs(TargetSessionAttrs::Any);
             }
-            let login = Box::pin(Self::log_in_at(&settings, tls.as_ref(), notifier.clone()));
+            let login = Box::pin(Self::log_in_at(&settings, tls.as_ref(), listener.clone()));
             match tokio::time::timeout(CONNECT_TIMEOUT, login).await {
                 Ok(Ok(connection)) => {
                     if index != first && self.primary.swap(index, Ordering::Relaxed) != index {
@@ -191,16 +191,16 @@ impl Connector {
     async fn log_in_at(
         server: &Config,
         tls: Option<&MakeRustlsConnect>,
-        notifier: Option<EntityChangeNotifier>,
+        listener: Option<Arc<Listener>>,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
         Ok(match tls {
             Some(tls) => {
                 let (client, connection) = server.connect(tls.clone()).await?;
-                (client, serve(connection, notifier))
+                (client, serve(connection, listener))
             }
             None => {
                 let (client, connection) = server.connect(NoTls).await?;
-                (client, serve(connection, notifier))
+                (client, serve(connection, listener))
             }
         })
     }
@@ -220,7 +220,7 @@ impl Connector {
 /// Drives the connection until its client is dropped or the server ends it.
 fn serve<S>(
     mut connection: Connection<Socket, S>,
-    notifier: Option<EntityChangeNotifier>,
+    listener: Option<Arc<Listener>>,
 ) -> JoinHandle<()>
 where
     S: tokio_postgres::tls::TlsStream + Unpin + Send + 'static,
@@ -229,17 +229,21 @@ where
         loop {
             match poll_fn(|context| connection.poll_message(context)).await {
                 Some(Ok(AsyncMessage::Notification(_))) => {
-                    if let Some(notifier) = &notifier {
-                        notifier.notify();
+                    if let Some(listener) = &listener {
+                        listener.notify();
                     }
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => {
                     tracing::debug!(error = %DatabaseError(error), "a Postgres connection ended");
-                    return;
+                    break;
                 }
-                None => return,
+                None => break,
             }
+        }
+        // The pool aborts this task when it closes the connection, so something else has ended it.
+        if let Some(listener) = listener {
+            listener.disconnected.notify_one();
         }
     })
 }
@@ -249,14 +253,6 @@ impl fmt::Debug for Connector {
         f.debug_struct("Connector")
             .field("config", &self.config)
             .finish_non_exhaustive()
-    }
-}
-
-impl Direct {
-    /// Waits until the connection has ended.
-    pub(super) async fn ended(&mut self) {
-        // Joining fails only if the connection's task has panicked, which also ends the connection.
-        let _ = (&mut self.task).await;
     }
 }
 
@@ -272,7 +268,15 @@ type Connecting<'a> = Pin<
 
 impl deadpool_postgres::Connect for Pooled {
     fn connect(&self, _server: &Config) -> Connecting<'_> {
-        Box::pin(self.0.connect(None))
+        let Self(connector, listener) = self;
+        Box::pin(async move {
+            let (client, task) = connector.connect(Some(Arc::clone(listener))).await?;
+            if let Err(error) = client.batch_execute(LISTEN).await {
+                tracing::debug!(error = %DatabaseError(error), "cannot listen for changes");
+            }
+            listener.notify();
+            Ok((client, task))
+        })
     }
 }
 

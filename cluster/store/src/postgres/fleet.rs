@@ -11,6 +11,7 @@ use cluster_core::heartbeat::HeartbeatRow;
 use cluster_core::lease_message::{LeaseCall, LeaseGrants, LedgerCursor, LedgerUpdate};
 use cluster_core::message::{Outcome, WireCell};
 use cluster_core::origin::Origin;
+use cluster_core::sums::LoadBound;
 use cluster_core::view::ForgottenLeases;
 use policy::{Cell, Timestamp};
 use tokio_postgres::Row;
@@ -18,10 +19,10 @@ use tokio_postgres::types::ToSql;
 
 use super::cells::{self, ExpiryScope};
 use super::query::{QueryResult, Transaction, digest, node_of, signed, unsigned};
-use super::{PostgresStore, leases, listener, seal, stranded_leases};
+use super::{PostgresStore, leases, seal, stranded_leases};
 use crate::fleet::{HEARTBEAT_KEPT, ServerTime, millis};
 use crate::{
-    CellLoadOptions, ClusterStore, EntityChangeNotifier, Store, StoreError, WindowSealRequest,
+    CellLoadOptions, ClusterStore, EntityChangeNotifier, StoreError, WindowSealRequest,
     WindowSealResult,
 };
 
@@ -95,7 +96,16 @@ const SELECT_OUTCOMES: &str =
 impl ClusterStore for PostgresStore {
     fn cells_by_origin(&self, now: Timestamp) -> Result<Vec<(Origin, Cell)>, StoreError> {
         let loading = CellLoadOptions::new(now, true, None);
-        Ok(self.load(loading)?.by_origin)
+        Ok(self.load_within(loading, None)?.by_origin)
+    }
+
+    fn cells_or_sums(
+        &self,
+        now: Timestamp,
+        bound: &LoadBound,
+    ) -> Result<Vec<(Origin, Cell)>, StoreError> {
+        let loading = CellLoadOptions::new(now, true, None);
+        Ok(self.load_within(loading, Some(bound))?.by_origin)
     }
 
     fn flush_cells(&self, reported: &[(Origin, WireCell)]) -> Result<(), StoreError> {
@@ -315,11 +325,7 @@ impl ClusterStore for PostgresStore {
     fn listen(&self, notifier: EntityChangeNotifier) {
         if let Some(runtime) = &self.runtime {
             let (link, reconnects) = (Arc::clone(&self.link), Arc::clone(&self.reconnects));
-            runtime.spawn(async move {
-                if let Some(connector) = link.listener().await {
-                    listener::listen(connector, notifier, &reconnects).await;
-                }
-            });
+            runtime.spawn(async move { link.listen(notifier, &reconnects).await });
         }
     }
 }

@@ -6,11 +6,12 @@
 //! connection, calls share the existing ones.
 //!
 //! Every connection of the process has a permit, so there are never more than configured. Only the
-//! check for a pooler needs two for a moment. For example, with `pool: 4` in a cluster, one
-//! connection listens for notifications. Calls share the other three, of which reports may use one.
+//! check for a pooler needs two for a moment. For example, with `pool: 3`, calls share three
+//! connections, of which reports may use one.
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use deadpool_postgres::{
@@ -23,8 +24,10 @@ use tokio_postgres::error::SqlState;
 
 use super::config::PostgresConfig;
 use super::connect::{Connector, DatabaseError, Pooled};
+use super::listener::Listener;
 use super::query::{Client, QueryResult};
 use super::{pooler, schema, shared_database};
+use crate::EntityChangeNotifier;
 use crate::error::StoreError;
 
 /// Time limit for a call once it has a connection. Each of its statements has its own timeout in
@@ -41,6 +44,9 @@ const ROOM_EVERY: Duration = Duration::from_millis(500);
 /// Pause between attempts to reach an unreachable database.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
+/// After a failed call, a connection that does not respond within this time counts as lost.
+const FAILED_PATIENCE: Duration = Duration::from_millis(250);
+
 /// Longest wait for the database at the start.
 const START_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });
 
@@ -48,6 +54,7 @@ const START_PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 
 pub(super) struct PostgresPool {
     connector: Arc<Connector>,
     pool: Pool,
+    listener: Arc<Listener>,
     /// One permit per allowed connection.
     permits: Semaphore,
     /// Limits reports to less than half of the connections (at least one), so that other calls need
@@ -64,10 +71,11 @@ pub(super) struct PostgresPool {
 impl PostgresPool {
     pub(super) fn new(config: &PostgresConfig) -> Result<Self, StoreError> {
         let connector = Arc::new(Connector::new(config)?);
+        let listener = Arc::<Listener>::default();
         // The connector has its own settings; the pool does not need the password.
         let manager = Manager::from_connect(
             tokio_postgres::Config::new(),
-            Pooled(Arc::clone(&connector)),
+            Pooled(Arc::clone(&connector), Arc::clone(&listener)),
             ManagerConfig {
                 recycling_method: RecyclingMethod::Fast,
             },
@@ -83,6 +91,7 @@ impl PostgresPool {
         Ok(Self {
             connector,
             pool,
+            listener,
             permits: Semaphore::new(size),
             report_permits: Semaphore::new(((size - 1) / 2).max(1)),
             returned: Notify::new(),
@@ -141,16 +150,23 @@ impl PostgresPool {
         &self.connector
     }
 
-    /// Reserves one connection of the pool for notifications. Returns `None` if there is only one.
-    pub(super) async fn listener(&self) -> Option<Arc<Connector>> {
-        if self.pool.status().max_size < 2 {
-            return None;
+    /// Calls `notifier` for each notification. After the loss of a connection, opens another one and counts
+    /// that in `reconnects`. Ends with its runtime.
+    pub(super) async fn listen(&self, notifier: EntityChangeNotifier, reconnects: &AtomicU64) {
+        self.listener.notifier.get_or_init(|| notifier);
+        self.listener.notify();
+        let mut tries = interval_at(Instant::now(), LOOK_EVERY);
+        tries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            self.listener.disconnected.notified().await;
+            loop {
+                tries.tick().await;
+                if self.check_out("reconnect").await.is_ok() {
+                    break;
+                }
+            }
+            reconnects.fetch_add(1, Ordering::Relaxed);
         }
-        self.permits.acquire().await.ok()?.forget();
-        // Close the idle connections, because the pool may now have one too many. New ones are
-        // opened when needed.
-        self.pool.retain(|_, _| false);
-        Some(Arc::clone(&self.connector))
     }
 
     /// Waits for a permit to run a report. The wait is bounded, because each running report has a time limit.
@@ -176,6 +192,11 @@ impl PostgresPool {
             Ok(Err(trouble)) => trouble.during(action),
             Err(_) => StoreError::failed(action, "no response within the time limit"),
         };
+        // The connection may be closed before it has noticed that the server is gone, so ask it.
+        let responds = timeout(FAILED_PATIENCE, client.batch_execute("")).await;
+        if !matches!(responds, Ok(Ok(()))) {
+            self.listener.disconnected.notify_one();
+        }
         drop(Object::take(client));
         Err(fault)
     }

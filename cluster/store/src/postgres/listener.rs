@@ -1,49 +1,34 @@
-//! Notifications of changes by other nodes, over a separate connection.
+//! Notifications of changes by other nodes, and of lost connections.
 //!
-//! Each write of entities notifies all listeners with its commit. Notifications may be missed while
-//! there is no connection, so the notifier is also called after each reconnect. Behind a pooler
-//! that forwards no notifications there are none. Callers that must not miss a change therefore
-//! also poll.
+//! Each write of entities notifies all listeners with its commit. Every connection of the pool listens, so
+//! that no connection is spent on waiting, and a long report on one of them delays no notification.
+//! Notifications may be missed while there is no connection, so the notifier is also called for each new
+//! one. Behind a pooler that forwards no notifications there are none. Callers that must not miss a change
+//! therefore also poll.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::OnceLock;
 
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::sync::Notify;
 
-use super::connect::{Connector, DatabaseError};
 use crate::EntityChangeNotifier;
 
 /// Executed at the end of the writing transaction.
 pub(super) const NOTIFY: &str = "NOTIFY tyr_entities";
 
-const LISTEN: &str = "LISTEN tyr_entities";
+pub(super) const LISTEN: &str = "LISTEN tyr_entities";
 
-/// Pause between attempts to connect.
-const TRY_EVERY: Duration = Duration::from_millis(500);
+/// Receives the events of all connections of a pool.
+#[derive(Default)]
+pub(super) struct Listener {
+    pub(super) notifier: OnceLock<EntityChangeNotifier>,
+    /// Notified when the server or the network has ended a connection.
+    pub(super) disconnected: Notify,
+}
 
-/// Listens until its runtime ends.
-pub(super) async fn listen(
-    connector: Arc<Connector>,
-    notifier: EntityChangeNotifier,
-    reconnects: &AtomicU64,
-) {
-    let mut connections = 0;
-    let mut tries = interval_at(Instant::now(), TRY_EVERY);
-    tries.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tries.tick().await;
-        // The pool reports that the store is unreachable.
-        let Some(mut direct) = connector.direct(notifier.clone()).await else {
-            continue;
-        };
-        if let Err(error) = direct.client.batch_execute(LISTEN).await {
-            tracing::debug!(error = %DatabaseError::from(error), "cannot listen for changes");
-            continue;
+impl Listener {
+    pub(super) fn notify(&self) {
+        if let Some(notifier) = self.notifier.get() {
+            notifier.notify();
         }
-        reconnects.store(connections, Ordering::Relaxed);
-        connections += 1;
-        notifier.notify();
-        direct.ended().await;
     }
 }

@@ -56,6 +56,7 @@ use std::time::Duration;
 
 use cluster_core::entity::{Change, Entity, EntityWrite};
 use cluster_core::origin::{NodeKey, Origin};
+use cluster_core::sums::LoadBound;
 use policy::Timestamp;
 use tokio::runtime::{Handle, Runtime};
 
@@ -138,6 +139,16 @@ impl PostgresStore {
     /// Returns the reason why the database is unreachable, if it is.
     pub fn outage(&self) -> Option<String> {
         self.link.outage()
+    }
+
+    fn load_within(
+        &self,
+        loading: CellLoadOptions,
+        bound: Option<&LoadBound>,
+    ) -> Result<LoadedCells, StoreError> {
+        self.call_for(load::LIMIT, "read counters", async |client| {
+            load::load(client, loading, bound).await
+        })
     }
 
     /// Runs `work` on a connection of the pool and blocks until it is complete.
@@ -225,9 +236,7 @@ impl Store for PostgresStore {
     }
 
     fn load(&self, loading: CellLoadOptions) -> Result<LoadedCells, StoreError> {
-        self.call_for(load::LIMIT, "read counters", async |client| {
-            load::load(client, loading).await
-        })
+        self.load_within(loading, Some(&LoadBound::default()))
     }
 
     fn purge_usage(&self, began: Range<Timestamp>, last_seq: u64) -> Result<u64, StoreError> {

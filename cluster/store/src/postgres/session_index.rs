@@ -9,7 +9,7 @@ use super::PostgresStore;
 use super::connect::DatabaseError;
 use super::link::{CALL_TIMEOUT, PostgresPool};
 use super::query::Client;
-use crate::{EntityChangeNotifier, StoreError};
+use crate::StoreError;
 
 /// How often a node checks again, while another one builds the index or after a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
@@ -62,10 +62,7 @@ async fn build(link: &PostgresPool) -> Result<bool, StoreError> {
         return Ok(true);
     }
     // The build may take an hour, so it has a connection of its own. The lock ends with that connection.
-    let connection = link
-        .connector()
-        .direct(EntityChangeNotifier::new(|| {}))
-        .await;
+    let connection = link.connector().direct().await;
     match connection {
         Some(connection) => build_alone(&connection.client).await.map_err(failed),
         None => Ok(false),

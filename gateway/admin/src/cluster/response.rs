@@ -456,12 +456,14 @@ fn of_reason(reason: &DegradedReason) -> DegradedResponse {
         DegradedReason::Discovery => {
             "discovery does not return even this node: check cluster.discovery".to_owned()
         }
-        DegradedReason::TooManyCells => {
+        DegradedReason::TooManyCells { capacity, is_full } => {
+            let state = if *is_full {
+                "is full, so usage on other nodes counts late"
+            } else {
+                "is half full"
+            };
             format!(
-                "this node has reached its bound of {} counter cells or {} processes, and ignores \
-                 some usage: finish any upgrade, so that ended processes are folded",
-                cluster::MAX_CELLS,
-                cluster::MAX_ORIGINS
+                "this node's table of {capacity} counter cells {state}: raise server.max_memory"
             )
         }
     };

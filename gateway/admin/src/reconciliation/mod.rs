@@ -234,7 +234,7 @@ impl Nodes {
                 DegradedReason::Partition { .. }
                     | DegradedReason::StreamsBlocked { .. }
                     | DegradedReason::Peers
-                    | DegradedReason::TooManyCells
+                    | DegradedReason::TooManyCells { is_full: true, .. }
             )
         })
     }

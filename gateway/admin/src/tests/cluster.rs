@@ -224,7 +224,14 @@ async fn every_reason_of_the_cluster_is_told_by_name_and_goes_again() {
             json!(["n2"]),
         ),
         (DegradedReason::Discovery, "discovery", json!([])),
-        (DegradedReason::TooManyCells, "too_many_cells", json!([])),
+        (
+            DegradedReason::TooManyCells {
+                capacity: 8,
+                is_full: true,
+            },
+            "too_many_cells",
+            json!([]),
+        ),
     ];
     for (reason, word, nodes) in reasons {
         fleet.change(|view| view.degraded = vec![reason]);

@@ -24,6 +24,7 @@ use policy::{CounterId, Limit, LimitSource, Timestamp};
 pub(super) fn cluster_config(
     settings: &ClusterSettings,
     node_id: &str,
+    cell_bytes: u64,
     tasks: Vec<Task>,
 ) -> anyhow::Result<ClusterConfig> {
     let bound = settings.gossip.ip();
@@ -56,6 +57,7 @@ pub(super) fn cluster_config(
         },
         leases: settings.leases,
         forget_after: settings.forget_after,
+        max_cells: ::cluster::cell_capacity_for(cell_bytes),
         tls: settings.tls.as_ref().map(|tls| TlsFiles {
             ca: tls.ca.clone(),
             cert: tls.cert.clone(),

@@ -486,7 +486,8 @@ fn start_node(
     let prices = prices.map(|prices| gateway_entities::price_sync::task(prices));
     // Register the alert task even without webhooks, because an apply can add one at any time.
     let tasks: Vec<_> = prices.into_iter().chain([crate::alerts::task()]).collect();
-    let cluster = settings.map(|settings| cluster_config(settings, &startup.node_id, tasks));
+    let cells = startup.memory.counter_cells();
+    let cluster = settings.map(|it| cluster_config(it, &startup.node_id, cells, tasks));
     let node = ::cluster::start(
         NodeConfig {
             data_dir: startup.data_dir.clone(),

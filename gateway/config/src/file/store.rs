@@ -40,8 +40,7 @@ pub struct Store {
     /// Postgres: encryption of the connection; default: the mode in `url`, else
     /// `disable` for a server on the same machine and `verify-full` for others.
     pub tls: Option<StoreTls>,
-    /// Postgres: maximum number of connections. In a cluster, one of them waits for notifications.
-    /// Default: 4.
+    /// Postgres: maximum number of connections. Default: 3.
     #[schemars(range(min = 1, max = 1_000))]
     pub pool: Option<u16>,
     /// If true, the node migrates an older database schema at startup. If false, it refuses to start

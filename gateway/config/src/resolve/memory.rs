@@ -12,7 +12,7 @@ const MIB: u64 = 1 << 20;
 /// The default of `max_memory`, in percent of the container's limit. The rest is left for the program's
 /// code, and for socket and file buffers.
 const CONTAINER_PERCENT: u64 = 90;
-/// The memory of one end user's counter on a cluster node, including the counts that it keeps for each node.
+/// The memory of one end user's counter on a cluster node. Its cells, one for each node, are extra.
 const COUNTER_BYTES: u64 = 1_536;
 /// Version 1 of cgroups reports no limit as a number near 2^63.
 const NO_LIMIT_FROM: u64 = 1 << 60;
@@ -64,6 +64,11 @@ impl MemoryBudget {
     /// Returns how many counters all end users may have together.
     pub(super) fn user_counters(self) -> usize {
         usize::try_from(self.total / 3 / COUNTER_BYTES).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the size in bytes of the table that has each cluster node's part of each counter.
+    pub fn counter_cells(self) -> u64 {
+        self.part(4, 1_024)
     }
 
     /// Returns the size in bytes of the queue of prompts and responses for the content log.

@@ -56,7 +56,8 @@ pub struct PostgresSettings {
 
 /// Where a database without `store.path` was before version 0.6, whatever `server.data_dir` was.
 const FORMER_PATH: &str = "data/tyr.db";
-const DEFAULT_POOL: u16 = 4;
+/// Postgres allows 97 connections by default, which is enough for 30 nodes and two that replace others.
+const DEFAULT_POOL: u16 = 3;
 const DEFAULT_PORT: u16 = 5_432;
 const DEFAULT_NAME: &str = "tyr";
 

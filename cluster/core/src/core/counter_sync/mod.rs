@@ -13,6 +13,7 @@ pub(super) mod cell_expiry;
 mod confirmation;
 pub(super) mod quota_usage;
 pub(super) mod state;
+mod sums;
 mod totals;
 pub(super) mod tracked_counter;
 
@@ -20,7 +21,7 @@ use crate::cell::CellKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cell::{MAX_CELLS, MAX_ORIGINS, Merged, Slot};
+use crate::cell::{MAX_ORIGINS, Merged, Slot};
 use crate::core::limits::timing;
 use crate::core::peer_links::peer::Peer;
 use crate::core::{
@@ -30,6 +31,7 @@ use crate::enforcement;
 use crate::fold::TOTALS;
 use crate::message::{CAP_FOLDS, CellBatch, Frame, WireCell};
 use crate::origin::{NodeKey, Origin};
+use crate::sums::SUMS;
 
 /// If a process sent data over its own link within this time, copies of its cells from other nodes are
 /// ignored.
@@ -161,10 +163,16 @@ impl CounterSync {
             }
             for batch in batches {
                 local.figures.cells_sent += batch.cells.len() as u64;
-                local.effects.push(Effect::Frame {
+                let send = |frame| Effect::Frame {
                     link: link.id(),
-                    frame: Frame::Cells(batch),
-                });
+                    frame,
+                };
+                if batch.origin == SUMS {
+                    let frames = self.frames_of_sums(batch, link.hello().caps);
+                    local.effects.extend(frames.into_iter().map(send));
+                } else {
+                    local.effects.push(send(Frame::Cells(batch)));
+                }
             }
             // Send `CaughtUp` only if this node has loaded counts itself. Otherwise the peer would serve
             // without them.
@@ -197,6 +205,12 @@ impl CounterSync {
         let origin = batch.origin;
         if origin == local.config.me {
             // Ignore copies of this process's own cells, because it alone is their authority.
+            return;
+        }
+        if origin == SUMS {
+            if let Some(processes) = local.link(from).and_then(|link| link.sync.summed.as_ref()) {
+                self.merge_sums(processes, batch.cells.iter(), now.wall);
+            }
             return;
         }
         // Version 0.5 forwards totals without saying which processes they include.
@@ -297,11 +311,12 @@ impl CounterSync {
             return;
         }
         local.figures.cells_refused += 1;
+        self.summed.needs_load = true;
         if !std::mem::replace(&mut self.refused, true) {
             tracing::error!(
-                max_cells = MAX_CELLS,
+                max_cells = self.store.capacity(),
                 max_processes = MAX_ORIGINS,
-                "too many counters of other processes: some usage does not count"
+                "the counter table is full: further usage of other nodes counts late, through the store"
             );
         }
     }

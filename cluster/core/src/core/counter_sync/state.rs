@@ -7,9 +7,7 @@ use std::time::Duration;
 use policy::{Counter, CounterId, CounterTable, Enforcement, Timestamp};
 
 use crate::bound::COUNTER_BYTES;
-use crate::cell::{
-    Amounts, CellKey, CellState, CellStore, MAX_CELLS, Merged, Slot, Slots, in_turn,
-};
+use crate::cell::{Amounts, CellKey, CellState, CellStore, Merged, Slot, Slots, in_turn};
 use crate::core::Now;
 use crate::core::counter_sync::cell_expiry::{ENDED_KEPT_MS, is_ahead, kept_until};
 use crate::core::counter_sync::confirmation::Unacknowledged;
@@ -20,6 +18,7 @@ use crate::fold::Folded;
 use crate::message::WireCell;
 use crate::origin::Origin;
 use crate::replication::CellEncoder;
+use crate::sums::{SUMS, is_process};
 
 /// The most changed counters that are taken from the `CounterTable` in one batch.
 const COLLECT_BATCH: usize = 4_096;
@@ -41,6 +40,7 @@ pub(crate) struct CounterSync {
     pub(super) counters: Slots<TrackedCounter>,
     /// The ended processes whose cells were replaced by one sum per counter and epoch.
     pub(super) folded: Folded,
+    pub(in crate::core) summed: Summed,
     /// Counters that changed on this node and are not published yet.
     pub(super) dirty: BTreeSet<Slot>,
     /// Counters whose limit must be evaluated again.
@@ -64,14 +64,32 @@ pub(crate) struct CounterSync {
     pub(super) is_due_now: bool,
 }
 
+/// The processes whose usage this node keeps in sums.
+#[derive(Debug, Default)]
+pub(in crate::core) struct Summed {
+    pub(in crate::core) processes: BTreeSet<Origin>,
+    /// True if usage may be missing that the next load from the store brings.
+    pub(in crate::core) needs_load: bool,
+    /// True from the return of a summed process until the load that follows it.
+    pub(in crate::core) awaits_load: bool,
+    /// The processes for which the cell log has a marker.
+    pub(super) logged: BTreeSet<Origin>,
+}
+
 impl CounterSync {
-    pub(crate) fn new(me: Origin, table: Arc<CounterTable>, now: Duration) -> Self {
+    pub(crate) fn new(
+        me: Origin,
+        table: Arc<CounterTable>,
+        max_cells: usize,
+        now: Duration,
+    ) -> Self {
         Self {
             me,
             table,
-            store: CellStore::new(MAX_CELLS),
+            store: CellStore::new(max_cells),
             counters: Slots::new(),
             folded: Folded::default(),
+            summed: Summed::default(),
             dirty: BTreeSet::new(),
             stale: BTreeSet::new(),
             gone: BTreeSet::new(),
@@ -93,6 +111,12 @@ impl CounterSync {
 
     pub(crate) fn cells(&self) -> &CellStore {
         &self.store
+    }
+
+    /// Returns the origins whose usage this node has, in cells or in sums.
+    pub(crate) fn known_origins(&self) -> impl Iterator<Item = Origin> {
+        let origins = self.store.origins().map(|(origin, _)| origin);
+        origins.chain(self.summed.processes.iter().copied())
     }
 
     pub(crate) fn counter(&self, slot: Slot) -> Option<&TrackedCounter> {
@@ -140,14 +164,26 @@ impl CounterSync {
     }
 
     /// Takes the cells of other processes that are not in the cell log yet, without versions and
-    /// reservations.
+    /// reservations. A node that uses sums logs these instead, so that the log stays small too.
     pub(crate) fn take_unlogged(&mut self) -> Vec<(Origin, WireCell)> {
         let unlogged = std::mem::take(&mut self.unlogged).into_iter();
-        let cells = unlogged.filter_map(|(origin, key)| {
+        let (summed, single): (Vec<_>, Vec<_>) =
+            unlogged.partition(|(origin, _)| self.logged_as(*origin) == SUMS);
+        let sums = self.sums_to_log(&summed.into_iter().map(|(_, key)| key).collect());
+        let cells = single.into_iter().filter_map(|(origin, key)| {
             let (cell, ver, held) = (self.stored_form(origin, key)?, 0, 0);
             Some((origin, WireCell { ver, held, ..cell }))
         });
-        cells.collect()
+        cells.chain(sums).collect()
+    }
+
+    /// Returns the origin under which the cell log gets the usage of `origin`.
+    fn logged_as(&self, origin: Origin) -> Origin {
+        if is_process(origin) && self.uses_sums() {
+            SUMS
+        } else {
+            origin
+        }
     }
 
     /// Returns up to `most` counters starting at `first`, and the slot at which to continue.
@@ -203,6 +239,11 @@ impl CounterSync {
         self.refused
     }
 
+    /// Returns true if the table has at least half of the cells that it can keep.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.store.len() >= self.store.capacity() / 2
+    }
+
     pub(super) fn slot(&mut self, text: &Arc<str>) -> Slot {
         let table = &self.table;
         self.counters.find_or_insert(text, || {
@@ -218,14 +259,13 @@ impl CounterSync {
         })
     }
 
-    /// Merges one cell of another origin. Returns its counter, and by how much the total grew.
-    pub(crate) fn merge(
+    /// Checks the window of a received cell, and returns the cell as the table would keep it.
+    pub(super) fn accept(
         &mut self,
-        origin: Origin,
         cell: &WireCell,
         now: Timestamp,
-    ) -> Result<Option<(Slot, u64)>, Merged> {
-        if crate::cell::is_expired(cell.expires_at, now) || self.folded.contains(origin) {
+    ) -> Result<(CellKey, CellState), Merged> {
+        if crate::cell::is_expired(cell.expires_at, now) {
             return Err(Merged::Expired);
         }
         let slot = self.slot(&cell.counter);
@@ -240,20 +280,34 @@ impl CounterSync {
             // A peer cannot keep a cell for longer than its window.
             expires_at: kept_until(id, cell.epoch, now).min(cell.expires_at),
         };
-        let new = self
-            .store
-            .origin(origin)
-            .is_none_or(|cells| cells.state((slot, cell.epoch)).is_none());
-        match self.store.merge(origin, (slot, cell.epoch), state, now) {
+        Ok(((slot, cell.epoch), state))
+    }
+
+    /// Merges one cell of another origin. Returns its counter, and by how much the total grew.
+    pub(crate) fn merge(
+        &mut self,
+        origin: Origin,
+        cell: &WireCell,
+        now: Timestamp,
+    ) -> Result<Option<(Slot, u64)>, Merged> {
+        if self.folded.contains(origin) {
+            return Err(Merged::Expired);
+        }
+        let (key @ (slot, _), state) = self.accept(cell, now)?;
+        let cells = self.store.len();
+        match self.store.merge(origin, key, state, now) {
             Merged::Changed { before, after } => {
+                let added = self.store.len() - cells;
                 let counts = self.holds_count(origin);
+                let (mut from, to) = (before.counted(counts), after.counted(counts));
+                from.used += self.take_from_remainder(origin, key, to.used - from.used, now);
+                let logged_as = self.logged_as(origin);
                 if let Some(tracked) = self.counters.at_mut(slot) {
-                    tracked.cells += usize::from(new);
-                    let (from, to) = (before.counted(counts), after.counted(counts));
+                    tracked.cells += added;
                     tracked.replace_remote(cell.epoch, from, to, now);
                     let lasts = state.expires_at.since(now) >= LOGGED_FROM;
-                    if lasts && to.used > from.used && tracked.counter.is_some() {
-                        self.unlogged.insert((origin, (slot, cell.epoch)));
+                    if lasts && to.used > before.used && tracked.counter.is_some() {
+                        self.unlogged.insert((logged_as, key));
                     }
                     self.stale.insert(slot);
                     return Ok(Some((slot, to.total().saturating_sub(from.total()))));

@@ -10,6 +10,7 @@ use crate::core::LocalNode;
 use crate::fold::{Folded, TOTALS};
 use crate::message::WireCell;
 use crate::origin::Origin;
+use crate::sums::SUMS;
 
 impl CounterSync {
     pub(in crate::core) fn folded(&self) -> &Folded {
@@ -20,6 +21,9 @@ impl CounterSync {
     /// so admission is unaffected.
     pub(in crate::core) fn fold(&mut self, more: &Folded, now: Timestamp) {
         self.folded = self.folded.union(more);
+        for processes in [&mut self.summed.processes, &mut self.summed.logged] {
+            processes.retain(|process| !self.folded.contains(*process));
+        }
         self.predecessors
             .retain(|origin| !self.folded.contains(*origin));
         let origins = self.store.origins().map(|(origin, _)| origin);
@@ -83,7 +87,10 @@ impl CounterSync {
             .filter_map(|(origin, cell)| Some(((*origin, self.key_of(cell)?), cell.used)));
         let stored: BTreeMap<_, _> = stored.collect();
         // Cells with a version are skipped: their origin writes them, or the node that has adopted them.
-        let known = self.store.origins().flat_map(|(origin, cells)| {
+        // So are summed processes, because a load of sums does not show what the store has of them.
+        let origins = self.store.origins();
+        let origins = origins.filter(|(it, _)| *it != SUMS && !self.summed.processes.contains(it));
+        let known = origins.flat_map(|(origin, cells)| {
             let unversioned = cells.iter().filter(|(_, state)| state.ver == 0);
             unversioned.map(move |(key, state)| ((origin, key), state.used))
         });

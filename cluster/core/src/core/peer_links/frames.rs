@@ -55,6 +55,11 @@ impl Core {
                     .on_cells(node, &batch, now, &mut self.store_sync, &mut self.local)
             }
             Frame::Folded(folded) => self.on_peer_folded(&folded, now),
+            Frame::Summed(processes) => {
+                if let Some(link) = self.local.link_mut(node) {
+                    link.sync.summed = Some(processes);
+                }
+            }
             Frame::HeartbeatRenewed => self.on_peer_renewal(origin),
             Frame::OtherDatabase => {
                 let link = self.local.link(node).map(|link| link.id);

@@ -6,13 +6,14 @@
 mod frames;
 pub(super) mod peer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use policy::Backoff;
 use rand::RngExt;
 
+use crate::cell::MAX_ORIGINS;
 use crate::core::peer_links::peer::{Peer, PeerLink};
 use crate::core::{
     Core, CounterSync, Effect, HeartbeatTable, LocalNode, MAINTENANCE_INTERVAL, Now,
@@ -24,6 +25,7 @@ use crate::message::{Frame, Hello};
 use crate::origin::{NodeKey, Origin};
 use crate::reachability::{ExchangeFailure, ProbeOutcome};
 use crate::replication::MAX_RELAYED_ORIGINS;
+use crate::sums::SUMS;
 
 /// The backoff between attempts to open a link: from 100 ms up to 5 s.
 const REDIAL: Backoff = Backoff::from_millis(100, 5_000);
@@ -265,8 +267,8 @@ impl Core {
         self.local.peers.entry(origin.node).or_default().dial = Default::default();
         self.local.members_changed = true;
         self.local.name_taken = self.local.membership.name_taken_by();
-        let mut origins = self.counter_sync.cells().origins().map(|(known, _)| known);
-        if origins.any(|known| known.node == origin.node && known.boot < origin.boot) {
+        let is_earlier = |known: Origin| known.node == origin.node && known.boot < origin.boot;
+        if self.counter_sync.known_origins().any(is_earlier) {
             // The member's previous process may have stored more usage than it sent, so reload the store.
             self.store_sync
                 .reload_at(now.mono + crate::core::store_sync::RELOAD_AFTER_DEATH);
@@ -430,12 +432,19 @@ impl LocalNode {
 }
 
 impl CounterSync {
-    /// Returns this node's version vector. The version is 0 for cells from the store, which have none.
+    /// Returns this node's version vector. The version is 0 for cells from the store, which have none. It is
+    /// `u64::MAX` for a summed process, so that no node but the process itself sends its cells again.
     pub(super) fn digest(&self) -> Vec<(Origin, u64)> {
-        self.cells()
-            .origins()
-            .map(|(origin, cells)| (origin, cells.seen()))
-            .collect()
+        let origins = self.cells().origins();
+        let mut digest: BTreeMap<_, _> = origins.map(|(it, cells)| (it, cells.seen())).collect();
+        let summed = &self.summed.processes;
+        if !summed.is_empty() {
+            digest.insert(SUMS, 0);
+        }
+        // The list is cut so that it fits a frame. That only causes cells to be sent again.
+        let listed = summed.iter().take(2 * MAX_ORIGINS);
+        digest.extend(listed.map(|process| (*process, u64::MAX)));
+        digest.into_iter().collect()
     }
 
     /// Sends the version vector to every linked node, which responds with the cells that this node lacks.

@@ -110,7 +110,8 @@ impl Core {
             && knows_non_members(now, &self.heartbeats, &self.local);
         let behind = self.entity_sync.is_behind(&self.local)
             || awaits_counts(&self.partition, &self.local)
-            || self.handover.awaits_log();
+            || self.handover.awaits_log()
+            || self.store_sync.is_ok() && self.counter_sync.awaits_load(&self.local);
         if self.ready.may_serve(alone, behind, now.mono)
             && self.ready.has_entities(&self.entity_sync, &self.local)
         {

@@ -28,6 +28,10 @@ const NEXT_PART: Duration = Duration::from_millis(400);
 /// The delay before a failed load of cells or task outcomes is retried.
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
 
+/// How long a summed process that has returned stays in the sums. A sum from the store can be this much newer
+/// than the cells on the link, and the difference would otherwise count twice.
+const SETTLE_FOR: Duration = Duration::from_secs(1);
+
 /// The delay between the death of a process and a reload, because its last usage reaches the store late.
 pub(super) const RELOAD_AFTER_DEATH: Duration = Duration::from_secs(5);
 
@@ -36,20 +40,7 @@ impl Core {
     pub(super) fn poll_store(&mut self, now: Now) {
         // The driver replies to every request eventually, so repeating one would only slow the store down.
         let mono = now.mono;
-        let may_load = self.ready.knows_clock() && self.store_sync.asked_load.is_none();
-        // Silent nodes may still reach the store, so reload it regularly to learn their usage.
-        let is_uninformed = self.partition.has_silent_nodes();
-        if may_load && is_uninformed && self.store_sync.ok && mono >= self.store_sync.next_refresh {
-            self.store_sync.reload_at(mono);
-        }
-        if may_load && self.store_sync.next_load.is_some_and(|at| mono >= at) {
-            self.store_sync.asked_load = Some(mono);
-            if !self.ready.has_loaded() {
-                // Read the heartbeats first, to recognize the cells of this node's earlier processes.
-                self.local.request_store(StoreRequest::ReadHeartbeats);
-            }
-            self.local.request_store(StoreRequest::LoadCells);
-        }
+        self.poll_load(mono);
         self.heartbeats
             .refresh_heartbeats(mono, &mut self.trust, &mut self.local);
         if self
@@ -64,9 +55,57 @@ impl Core {
             self.store_sync.next_flush = mono + FLUSH_EVERY;
             self.store_sync
                 .adopt_orphaned_cells(mono, &self.counter_sync, &self.local);
+            self.sum_ended_processes(now);
             self.store_sync
                 .flush_some(mono, &self.counter_sync, &mut self.local);
         }
+    }
+
+    /// Requests a load of the stored cells if one is due.
+    fn poll_load(&mut self, now: Duration) {
+        if !self.ready.knows_clock() || self.store_sync.asked_load.is_some() {
+            return;
+        }
+        // Silent nodes may still reach the store, so reload it regularly to learn their usage.
+        let is_uninformed =
+            self.partition.has_silent_nodes() || self.counter_sync.summed.needs_load;
+        let is_rested = now >= self.store_sync.next_refresh;
+        if is_uninformed && self.store_sync.ok && is_rested {
+            self.store_sync.reload_at(now);
+        }
+        let has_returned = self.counter_sync.has_returned_process(&self.local);
+        if has_returned
+            && self
+                .store_sync
+                .next_load
+                .is_none_or(|at| at > now + SETTLE_FOR)
+        {
+            self.store_sync.reload_at(now + SETTLE_FOR);
+        }
+        // Summing a large table takes the store seconds, and each node that leaves makes all others reload.
+        let must_rest = self.counter_sync.uses_sums() && !is_rested && !has_returned;
+        if !must_rest && self.store_sync.next_load.is_some_and(|at| now >= at) {
+            self.store_sync.asked_load = Some(now);
+            if !self.ready.has_loaded() {
+                // Read the heartbeats first, to recognize the cells of this node's earlier processes.
+                self.local.request_store(StoreRequest::ReadHeartbeats);
+            }
+            let bound = self.counter_sync.begin_load(&self.local);
+            self.local.request_store(StoreRequest::LoadCells(bound));
+        }
+    }
+
+    /// Lets the table sum up the ended processes. Their cells can no longer be written to the store then, so
+    /// a process waits until they are, unless the table is running out of room.
+    fn sum_ended_processes(&mut self, now: Now) {
+        let live = self.local.live_origins();
+        let is_urgent = !self.counter_sync.cells().has_spare_room();
+        let may_sum = |process: Origin| {
+            let is_stored = self.store_sync.ok && !self.store_sync.has_dirty(process);
+            let may_run = live.contains(&process) || self.local.link_to(process).is_some();
+            !may_run && (is_urgent || is_stored && !self.partition.is_unreachable(process.node))
+        };
+        self.counter_sync.sum_ended(may_sum, now.wall);
     }
 
     pub(super) fn on_store_reply(&mut self, reply: StoreReply, now: Now) {
@@ -156,6 +195,7 @@ impl Core {
         }
         match result {
             Ok(cells) => {
+                self.counter_sync.summed.awaits_load = false;
                 self.store_sync.loaded(now.mono);
                 self.merge_load(cells, now);
                 if self.ready.note_load(true) {

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::cell::CellKey;
+use crate::cell::{CellKey, Slot};
 use crate::message::WireCell;
 use crate::origin::Origin;
+use crate::sums::SUMS;
 
 /// The shortest interval between two loads that fetch the usage of silent nodes from the store.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
@@ -58,10 +59,16 @@ impl StoreSync {
 
     /// Queues changed cells of `origin` for the next write to the store.
     pub(crate) fn mark_dirty(&mut self, origin: Origin, keys: &[CellKey], now: Duration) {
-        if !keys.is_empty() {
+        if !keys.is_empty() && origin != SUMS {
             self.dirty_since.get_or_insert(now);
             self.dirty.extend(keys.iter().map(|key| (origin, *key)));
         }
+    }
+
+    /// Returns true if cells of `origin` are queued.
+    pub(crate) fn has_dirty(&self, origin: Origin) -> bool {
+        let next = self.dirty.range((origin, (Slot::FIRST, i64::MIN))..).next();
+        next.is_some_and(|(queued, _)| *queued == origin)
     }
 
     /// Removes the next cell to write from the queue.

@@ -5,7 +5,7 @@ use super::*;
 fn loads(effects: &[Effect]) -> usize {
     let loads = effects
         .iter()
-        .filter(|effect| matches!(effect, Effect::Store(StoreRequest::LoadCells)));
+        .filter(|effect| matches!(effect, Effect::Store(StoreRequest::LoadCells(_))));
     loads.count()
 }
 

@@ -94,7 +94,7 @@ fn digests(effects: &[Effect]) -> usize {
 fn loads(effects: &[Effect]) -> bool {
     effects
         .iter()
-        .any(|effect| matches!(effect, Effect::Store(StoreRequest::LoadCells)))
+        .any(|effect| matches!(effect, Effect::Store(StoreRequest::LoadCells(_))))
 }
 
 /// A node that expects others, with a clock 5 s ahead of theirs.

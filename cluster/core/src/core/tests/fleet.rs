@@ -311,7 +311,7 @@ impl Fleet {
                 StoreReply::ReadHeartbeats(Ok(rows.collect()))
             }
             StoreRequest::Fold(_) => request.failed(),
-            StoreRequest::LoadCells => {
+            StoreRequest::LoadCells(_) => {
                 let cells = self.cells.iter();
                 let cells = cells.map(|((origin, ..), cell)| (*origin, cell.clone()));
                 StoreReply::LoadCells(Ok(cells.collect()))

@@ -7,9 +7,11 @@ mod clocks;
 mod diagnosing;
 mod fleet;
 mod flushing;
+mod folding;
 mod hostile;
 mod limited;
 mod starts;
+mod sums;
 mod telling;
 mod terms;
 mod trust;
@@ -100,6 +102,7 @@ impl Bench {
             sync_interval: Duration::from_millis(100),
             partition: PartitionPolicy::Share,
             forget_after: Duration::from_secs(600),
+            max_cells: crate::cell::MAX_CELLS,
             tasks: vec![task()],
             seeds_expected: false,
             are_nodes_ephemeral: false,

@@ -23,6 +23,7 @@ use crate::fold::TOTALS;
 use crate::heartbeat::{HeartbeatRow, KnownNodes};
 use crate::message::Frame;
 use crate::origin::{NodeKey, Origin};
+use crate::sums::SUMS;
 
 /// How long a new link waits for the peer's heartbeat to appear, which normally takes one database read.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
@@ -175,8 +176,9 @@ impl Core {
             | Frame::Revocations { .. }
             | Frame::Applied { .. }
             | Frame::Outcome(_)
+            | Frame::Summed(_)
             | Frame::Folded(_) => !is_trusted,
-            Frame::Cells(batch) if batch.origin == TOTALS => !is_trusted,
+            Frame::Cells(batch) if batch.origin == TOTALS || batch.origin == SUMS => !is_trusted,
             // Hold back cells that the peer relays for other processes. It may use another database, as a
             // staging node does, and their usage would count before it is refused.
             Frame::Cells(batch) if batch.origin != origin => awaits_proof,

@@ -9,7 +9,6 @@ use crate::simulation::load::LimitSpec;
 use crate::simulation::scenario::{DatabaseHealth, Operation};
 use crate::simulation::world::World;
 use crate::testing::origin;
-use crate::view::DegradedReason;
 
 const KEYS: u64 = 2_600;
 
@@ -111,9 +110,10 @@ fn simulation_of_20_000_starts_leaves_the_state_of_a_young_fleet() {
 }
 
 #[test]
-fn simulation_of_a_filled_fleet_shares_limits_and_says_so_until_it_is_upgraded() {
+fn simulation_of_a_fleet_that_cannot_fold_sums_up_its_ended_processes() {
     let mut world = fleet_after(5_000, 1);
-    assert_eq!(world.view_of(0).degraded, [DegradedReason::TooManyCells]);
+    assert_eq!(world.spent_credit(0), 5_000 * KEYS_PER_START);
+    assert_eq!(world.view_of(0).degraded, []);
     assert!((30..=33).contains(&world.offer(&[0, 1, 2], 90)));
     world.nodes[2].confirms_claims = true;
     world.restart(&[2], true);

@@ -13,6 +13,7 @@ mod queues;
 mod quotas;
 mod replacements;
 mod strict;
+mod sums;
 mod traces;
 mod without_store;
 

@@ -3,6 +3,7 @@
 use cluster_core::fold::{Folded, OTHER_NODES, TOTALS};
 use cluster_core::lease_message::{Claim, LeaseCall};
 use cluster_core::message::WireCell;
+use cluster_core::sums::{LoadBound, SUMS, marker};
 use policy::{Charge, Timestamp};
 
 use super::*;
@@ -123,4 +124,31 @@ fn what_is_left_of_stranded_leases_stays_taken_in_one_row() {
         store.forget_leases("ended", Timestamp(0)).unwrap().released,
         1
     );
+}
+
+#[test]
+fn a_large_load_has_sums_that_omit_linked_processes_and_are_never_stored() {
+    let store = open(postgres::shared());
+    let site = origin(4, cluster_core::site::SITE_BOOT);
+    let reported = [(ENDED[0], cell(3)), (ENDED[1], cell(4)), (RUNNING, cell(5))];
+    store.flush_cells(&reported).unwrap();
+    store.flush_cells(&[(site, cell(20))]).unwrap();
+    charge(&store, ENDED[1], 1, 6);
+    while store.fold(&Folded::from_entries([ENDED[0]])).unwrap() {}
+    let load = |max_cells| {
+        let linked = [RUNNING].into();
+        let cells = store.cells_or_sums(Timestamp(0), &LoadBound { max_cells, linked });
+        let cells = cells.unwrap().into_iter();
+        let cells = cells.filter(|(_, it)| it.counter != "folded");
+        let mut used = Vec::from_iter(cells.map(|(of, it)| (of, it.amount)));
+        used.sort();
+        used
+    };
+    let stored = [(TOTALS, 3), (ENDED[1], 6), (RUNNING, 5), (site, 20)];
+    assert_eq!(load(4), stored);
+    assert_eq!(load(3), [(ENDED[1], 0), (site, 20), (SUMS, 9)]);
+    store
+        .flush_cells(&[(SUMS, cell(9)), marker(RUNNING)])
+        .unwrap();
+    assert_eq!(load(4), stored);
 }

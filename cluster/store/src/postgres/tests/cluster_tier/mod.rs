@@ -139,22 +139,31 @@ fn a_refused_removal_releases_its_lock_before_it_returns() {
 }
 
 #[test]
-fn the_one_that_listens_is_one_of_the_connections() {
+fn thirty_two_listening_nodes_fit_the_default_connections_of_postgres() {
     let server = postgres::shared();
     let database = server.database();
     let config = PostgresConfig {
-        pool: 3,
+        pool: PostgresConfig::from_url("postgres://tyr@db/tyr")
+            .unwrap()
+            .pool,
         ..config(server, &database)
     };
     let store = PostgresStore::open(&config).unwrap();
+    fleet::counted(&store);
     crowd(&store);
-    let (told, listens) = std::sync::mpsc::sync_channel(1);
-    store.listen(EntityChangeNotifier::new(move || {
-        let _ = told.try_send(());
-    }));
-    listens.recv().unwrap();
-    crowd(&store);
-    assert_eq!(sessions(server, &database), "3");
+    // Postgres reserves 3 of its 100 connections for superusers.
+    let connections: usize = sessions(server, &database).parse().unwrap();
+    assert!(32 * connections <= 97, "{connections}");
+    // Listening takes none of them away from calls.
+    let all_connected = std::sync::Barrier::new(config.pool);
+    thread::scope(|scope| {
+        for _ in 0..config.pool {
+            scope.spawn(|| {
+                let wait = async |_: &mut Client| Ok(all_connected.wait().is_leader());
+                store.call("test", wait).unwrap();
+            });
+        }
+    });
 }
 
 #[test]

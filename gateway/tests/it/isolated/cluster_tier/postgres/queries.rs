@@ -35,7 +35,7 @@ const OF_A_BATCH: [&str; 9] = [
 
 /// Statements that come by themselves each second: the poll with its look for a store that was put
 /// back, and the settings of a connection that is opened in place of one that was lost.
-const OF_A_SECOND: [&str; 9] = [
+const OF_A_SECOND: [&str; 10] = [
     // The periodic scan for conditions.
     "SELECT record FROM refused_request",
     "INSERT INTO refusal_summary",
@@ -46,6 +46,7 @@ const OF_A_SECOND: [&str; 9] = [
     "WITH raised AS ( UPDATE entity_revision",
     "SELECT kind, name, revision, body, changed_at_ms FROM entity",
     "SELECT set_config",
+    "LISTEN",
 ];
 
 /// Every two seconds, a node without a cluster looks for lost records and for other nodes, and renews
