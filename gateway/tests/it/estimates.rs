@@ -1,5 +1,6 @@
 //! What a request is charged if its provider reports no usage.
 
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -178,4 +179,41 @@ fn a_crash_leaves_one_record_of_each_long_request_and_short_ones_write_no_more()
             .to_owned();
         assert_eq!(policy::NanoUsd::from_decimal(&used), Ok(cost));
     }
+}
+
+#[test]
+fn a_crash_charges_what_a_stream_has_produced_since_its_first_checkpoint() {
+    let is_saved = Arc::new(Barrier::new(2));
+    let may_continue = Arc::clone(&is_saved);
+    let upstream = Upstream::start(move |exchange| {
+        exchange.stream();
+        exchange.event(&chat_chunk("word"));
+        may_continue.wait();
+        exchange.event(&chat_chunk(&"abc ".repeat(250)));
+        exchange.left_within(Duration::from_secs(60));
+    });
+    let mut conf = conf(&upstream, "");
+    let cancels = "on_disconnect: cancel";
+    conf.providers = conf::provider("openai", "openai", upstream.address, "sk-provider", cancels)
+        + &conf::provider(
+            "anthropic",
+            "anthropic",
+            upstream.address,
+            "sk-provider",
+            "",
+        );
+    let mut node = Node::start(&conf);
+    let mut connection = Connection::open(node.data);
+    connection.ask(&ask("/v1/chat/completions", true).header("x-request-id", "growing"));
+    node.await_checkpoint("growing");
+    let first = node.checkpoints().lines().count();
+    is_saved.wait();
+    eventually("the checkpoint is written again", || {
+        (node.checkpoints().lines().count() > first).then_some(())
+    });
+    node.process.kill();
+    node.start_again();
+    let record = node.records_exactly(1).remove(0);
+    assert_eq!(record.end_reason, "shutdown");
+    assert!((200..=300).contains(&record.output), "{}", record.output);
 }
