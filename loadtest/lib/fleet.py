@@ -50,7 +50,7 @@ def start_postgres(
     with open(folder / "data/pg_hba.conf", "a") as access:
         access.write("host all all samenet trust\n")
     command = [*prefix, programs / "postgres", "-D", folder / "data", "-k", folder, "-h", host,
-               "-p", port, "-c", "logging_collector=off", "-c", "max_connections=200"]
+               "-p", port, "-c", "logging_collector=off"]
     process = harness.Process("postgres", command, folder.parent)
     processes.all.append(process)
     create = [str(programs / "createdb"), "-h", host, "-p", str(port), "-U", "tyr", "tyr"]

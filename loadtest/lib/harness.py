@@ -53,6 +53,7 @@ class Process:
             self, name: str, command: Sequence[object], folder: str | pathlib.Path,
             env: Mapping[str, str] | None = None) -> None:
         self.name, self.command = name, [str(part) for part in command]
+        self.env = env
         self.log = pathlib.Path(folder) / f"{name}.log"
         with open(self.log, "wb") as log:
             self.child = subprocess.Popen(
