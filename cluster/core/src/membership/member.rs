@@ -24,6 +24,8 @@ pub(crate) struct Member {
     pub(crate) state: MemberState,
     /// Since when it has this state.
     pub(crate) since: Duration,
+    /// When this node learnt of this process.
+    pub(crate) joined_at: Duration,
     /// It announced that it drains: it accepts no new requests and leaves soon.
     pub(crate) announced_drain: bool,
     /// Its own member list contains this node.
@@ -49,6 +51,7 @@ impl Member {
             identity,
             state: MemberState::Up,
             since: now,
+            joined_at: now,
             announced_drain: false,
             listed_us_back: false,
             is_linked: false,

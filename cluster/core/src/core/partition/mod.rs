@@ -294,11 +294,16 @@ impl PartitionState {
                     // A returning member is missing until its cells are merged.
                     || self.missing.contains_key(&node) && !link.is_caught_up()
             }
-            None if self.full_membership.contains(&node) || self.missing.contains_key(&node) => {
+            None => {
                 let heard = peer.and_then(Peer::heard).unwrap_or(member.since);
-                now.saturating_sub(heard) >= MISSING_LINK_TIMEOUT
+                // A restarted node is new again: its silence was that of its previous process.
+                let was_linked = self.full_membership.contains(&node) && heard >= member.joined_at;
+                if was_linked || self.missing.contains_key(&node) {
+                    now.saturating_sub(heard) >= MISSING_LINK_TIMEOUT
+                } else {
+                    now.saturating_sub(member.since) >= FIRST_LINK_TIMEOUT
+                }
             }
-            None => now.saturating_sub(member.since) >= FIRST_LINK_TIMEOUT,
         }
     }
 

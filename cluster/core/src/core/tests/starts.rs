@@ -47,3 +47,18 @@ fn a_node_that_kept_nothing_waits_for_the_entities_of_a_peer_too() {
     bench.pass(100);
     assert!(caught_up(&bench));
 }
+
+#[test]
+fn a_node_that_restarts_cleanly_is_never_missing() {
+    let mut fleet = super::fleet::Fleet::whole(2);
+    // Members are checked every 100 ms, so each round returns at another point of that cycle.
+    for round in 0..10 {
+        fleet.leave(1);
+        fleet.pass(4_000 + 10 * round);
+        fleet.restart(1, 20 + round);
+        for _ in 0..400 {
+            fleet.pass(10);
+            assert!(!fleet.degraded(0).contains(&"partition"), "round {round}");
+        }
+    }
+}
