@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use cluster_store::RetainedData;
 use parking_lot::Mutex;
-use policy::{CounterTable, Timestamp};
+use policy::{CounterTable, StrictPause, Timestamp};
 
 use crate::disk_reserve::DiskSpace;
 
@@ -128,6 +128,21 @@ impl NodeStatus {
     /// the counters has begun, so that the node does not serve without the other node's usage.
     pub(crate) fn set_database_in_use(&self, is_in_use: bool) {
         self.is_database_in_use.store(is_in_use, Ordering::Release);
+    }
+
+    /// Sets whether a standalone node serves from the database of this node's cluster. Strict limits are left to
+    /// it meanwhile, because it takes no leases.
+    pub(crate) fn set_beside_standalone(&self, is_beside: bool) {
+        let has_changed = self
+            .counters
+            .pause_strict_limits(StrictPause::StandaloneNode, is_beside);
+        if has_changed && is_beside {
+            tracing::warn!(
+                "a node without cluster.enabled uses this database: strict limits refuse requests here until it has stopped"
+            );
+        } else if has_changed {
+            tracing::info!("the standalone node has stopped: strict limits are served again");
+        }
     }
 
     /// Returns a copy of the current health flags and counters.

@@ -335,6 +335,13 @@ impl Rejection {
                      the strict {noun}"
                 );
             }
+            NodeRefusal::Paused(pause) => {
+                return write!(
+                    f,
+                    "this node admits nothing on the strict {noun}, because {}; retry on another node",
+                    pause.reason()
+                );
+            }
             NodeRefusal::Stranded => write!(
                 f,
                 "the rest of the strict {noun} is blocked, because a failed node or an offline \

@@ -90,7 +90,7 @@ pub use model::{CredentialRef, Dialect, Model, ModelId, Provider, ProviderId};
 pub use model_selector::ModelSelector;
 pub use money::{MoneyError, NanoUsd, Tokens};
 pub use name_pattern::{name_matches, undated};
-pub use node_refusal::NodeRefusal;
+pub use node_refusal::{NodeRefusal, StrictPause};
 pub use passthrough::{PassthroughRoute, is_api_version, is_plain_path};
 pub use predictor::{OutputLength, OutputLengthPredictor, OutputPrediction, UsagePredictor};
 pub use price::{

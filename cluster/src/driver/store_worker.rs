@@ -29,6 +29,7 @@ use tokio::sync::mpsc::Sender;
 use crate::cell_log::wire;
 use crate::entity_log::EntityLog;
 use crate::error::StartError;
+use crate::journal::standalone_process;
 use crate::log_throttle::LogThrottle;
 use crate::status::NodeStatus;
 use crate::worker::spawn_thread;
@@ -41,11 +42,14 @@ const QUEUE: usize = 64;
 /// How long a leader keeps its term without a renewal.
 const LEASE: Duration = Duration::from_secs(20);
 
-/// How often the cells of the previous process are read until it has exited.
+/// How often the cells of the previous process, or of a standalone node, are read until it has exited.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A slow read is followed by a pause of this many times its duration, to spare the store.
 const POLL_REST_FACTOR: u32 = 4;
+
+/// After this long without a heartbeat of this node, a standalone node may have taken the database for unused.
+const HEARTBEAT_GAP: Duration = Duration::from_secs(10);
 
 /// How long queued writes to the store are still executed after the driver has ended.
 const LAST_WRITES: Duration = Duration::from_secs(5);
@@ -91,11 +95,15 @@ struct StoreWorkerThread {
     replies: Sender<StoreReply>,
     /// Requests that were received but not yet executed, in order of arrival.
     waiting: VecDeque<StoreRequest>,
-    /// When the cells of the previous process were last read. `None` once it has exited.
+    /// When the cells of the previous process or of a standalone node were last read. `None` once both have
+    /// exited.
     predecessor_polled_at: Option<Instant>,
     poll_interval: Duration,
     /// The bound of the core's last load, which these reads use too.
     load_bound: LoadBound,
+    /// When this node's heartbeat was last stored.
+    renewed_at: Option<Instant>,
+    is_beside_standalone: bool,
     /// When the driver stopped receiving replies. From then on, only final writes are executed.
     driver_stopped_at: Option<Instant>,
     failures: FailureLog,
@@ -122,6 +130,8 @@ impl StoreWorker {
             predecessor_polled_at: is_followed.then(Instant::now),
             poll_interval: LOOK_EVERY,
             load_bound: LoadBound::default(),
+            renewed_at: None,
+            is_beside_standalone: false,
             driver_stopped_at: None,
             failures: FailureLog::default(),
         };
@@ -172,7 +182,11 @@ impl StoreWorkerThread {
                 self.load_bound.clone_from(bound);
             }
             if is_wanted {
+                let is_renewal = matches!(request, StoreRequest::RenewHeartbeat);
                 let reply = self.parts.handle_request(request, &mut self.failures);
+                if is_renewal && matches!(reply, StoreReply::RenewHeartbeat(Ok(()))) {
+                    self.on_renewal();
+                }
                 self.send_reply(reply);
             }
         }
@@ -202,10 +216,34 @@ impl StoreWorkerThread {
         }
     }
 
-    /// Loads the cells from the store, so that the core sees what the previous process has settled.
-    /// The last poll is the first successful one after that process has exited.
+    /// Looks for a standalone node after the first heartbeat, and after a gap. None can start while this
+    /// node's heartbeat is fresh.
+    fn on_renewal(&mut self) {
+        let is_steady = self
+            .renewed_at
+            .is_some_and(|at| at.elapsed() < HEARTBEAT_GAP);
+        let is_checked = is_steady || self.check_standalone().is_ok();
+        self.renewed_at = is_checked.then(Instant::now);
+        if self.is_beside_standalone {
+            self.predecessor_polled_at.get_or_insert_with(Instant::now);
+        }
+    }
+
+    fn check_standalone(&mut self) -> Result<(), ()> {
+        let process = self.failures.note(standalone_process(&*self.parts.store))?;
+        self.is_beside_standalone = process.is_some();
+        self.parts.status.set_beside_standalone(process.is_some());
+        Ok(())
+    }
+
+    /// Loads the cells from the store, so that the core sees what the previous process or a standalone node
+    /// has settled. The last poll is the first successful one after that process has exited.
     fn poll_predecessor(&mut self) {
-        let is_there = self.parts.status.taking_over();
+        if self.is_beside_standalone {
+            // After a failure, the node stays beside it, so the next poll checks again.
+            let _ = self.check_standalone();
+        }
+        let is_there = self.parts.status.taking_over() || self.is_beside_standalone;
         let load = StoreRequest::LoadCells(self.load_bound.clone());
         let began = Instant::now();
         let reply = self.parts.handle_request(load, &mut self.failures);

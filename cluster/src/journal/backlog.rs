@@ -19,6 +19,7 @@ use policy::Timestamp;
 
 use super::pacer::Pacer;
 use super::segment::{CHUNK_RECORDS, SegmentId};
+use super::unsettled::UnsettledRequests;
 use crate::counter_log::SegmentOffset;
 use crate::error::FlushError;
 use crate::log_throttle::LogThrottle;
@@ -33,6 +34,8 @@ pub(super) struct Backlog {
     /// Each change is a few assignments; a panic between them leaves valid positions.
     state: Mutex<BacklogState>,
     changed: Condvar,
+    /// The requests whose records are yet to come.
+    pub(super) unsettled: Arc<UnsettledRequests>,
     status: Arc<NodeStatus>,
     /// Maximum number of records in memory that no file has.
     hold_limit: usize,
@@ -125,6 +128,7 @@ impl Backlog {
         Self {
             state: Mutex::default(),
             changed: Condvar::new(),
+            unsettled: Arc::default(),
             status,
             hold_limit,
             hand_limit,
@@ -307,6 +311,11 @@ impl Backlog {
         let state = self.state.lock();
         let waits = |progress: &Progress| progress.stored < progress.durable;
         state.held.is_empty() && !state.segments.values().any(waits)
+    }
+
+    /// Returns true if no request runs, and all records are in the store.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unsettled.is_empty() && self.is_drained()
     }
 
     pub(super) fn note_settled(&self, until: Timestamp) {

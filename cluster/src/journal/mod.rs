@@ -62,6 +62,7 @@ pub(crate) use self::recorder::ReadPositions;
 pub use self::recorder::Recorder;
 pub(crate) use self::recovery::StoreRecovery;
 use self::segment::SegmentDir;
+pub(crate) use self::sole_user::standalone_process;
 use self::takeover::DataDirTakeover;
 pub use self::unsettled::UnsettledRequest;
 use self::uploader::SegmentUploader;

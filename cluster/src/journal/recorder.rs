@@ -260,9 +260,9 @@ impl JournalShared {
     ) -> Self {
         Self {
             segment_dir,
+            unsettled: Arc::clone(&backlog.unsettled),
             backlog,
             status,
-            unsettled: Arc::default(),
             clock: OnceLock::new(),
             waker: ThreadWaker::default(),
             crowd: (queue as u64 * 3 / 4).max(1),

@@ -53,6 +53,10 @@ impl UnsettledRequests {
         Timestamp(until.saturating_sub(MARGIN_MS))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(|count| count.load(Ordering::SeqCst) == 0)
+    }
+
     fn counter(&self, minute: u64) -> &AtomicU32 {
         &self.0[(minute % MINUTES) as usize]
     }

@@ -535,7 +535,7 @@ impl SegmentUploader {
         let Some(sole_user) = &mut self.sole_user else {
             return Ok(());
         };
-        let is_sole_user = sole_user.check(&*self.store, me)?;
+        let is_sole_user = sole_user.check(&*self.store, me, self.backlog.is_idle())?;
         if is_sole_user && self.status.is_database_in_use() {
             // Reload the counters first, because the usage of the node that has left must count
             // before this node serves.

@@ -2,9 +2,7 @@
 //!
 //! Both processes write to the same store, each as its own origin, so nothing is lost or counts
 //! twice there. Their counters in memory are separate; this is how the new process receives the
-//! usage of the old one. Requests that the old process has admitted but not settled are not visible
-//! to the new one, nor are those of the new process to the old one. Both end with the last stream
-//! of the old process.
+//! usage of the old one. Requests that it has admitted but not settled are not visible here.
 
 use std::sync::Arc;
 
@@ -73,6 +71,11 @@ impl Predecessor {
             }
         }
         Ok(cells)
+    }
+
+    /// Returns the boot number of the old process.
+    pub fn boot(&self) -> u64 {
+        self.origin.boot
     }
 
     /// Returns true if the process has exited and all of its usage was returned.

@@ -94,6 +94,15 @@ pub trait ClusterStore {
         Err(needs_postgres("store a heartbeat"))
     }
 
+    /// Reads which process holds the lease of a task, and for how long. Returns `None` if it has expired.
+    fn lease_holder(
+        &self,
+        _scope: &str,
+        _task: &str,
+    ) -> Result<Option<(Origin, Duration)>, StoreError> {
+        Ok(None)
+    }
+
     /// Stores what nodes report about their leases, and decides their requests for leases, in one
     /// transaction. A lease is the part of a strict limit that one node may use.
     fn lease_limits(&self, _call: &LeaseCall) -> Result<LeaseGrants, StoreError> {

@@ -16,6 +16,7 @@ use gateway_entities::{EntityService, FileCheck, Reloader};
 use gateway_net::edge::TlsIdentity;
 use gateway_proxy::FreezeDetector;
 use gateway_telemetry::readiness::{Degraded, Readiness};
+use parking_lot::Mutex;
 use policy::CounterTable;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -56,9 +57,8 @@ pub(crate) struct WatchTargets {
     pub(crate) budgets: Arc<BudgetCounter>,
     /// The node's certificates, which are reloaded when their files change.
     pub(crate) tls: Vec<Arc<TlsIdentity>>,
-    /// Without a cluster: the usage of the process that this one replaced in a hot upgrade. `None` once all
-    /// of it is counted.
-    pub(crate) predecessor_usage: Option<PredecessorUsage>,
+    /// Without a cluster: the usage of the process that this one replaced in a hot upgrade.
+    pub(crate) predecessor_usage: Option<Arc<Mutex<PredecessorUsage>>>,
     /// Loads the stored counts if the node started without the store.
     pub(crate) recovery: StoreRecovery,
 }
@@ -104,11 +104,7 @@ impl ConfigWatcher {
     }
 }
 
-async fn watch_all(
-    mut watched: WatchTargets,
-    mut hangup: Signal,
-    mut stopped: watch::Receiver<bool>,
-) {
+async fn watch_all(watched: WatchTargets, mut hangup: Signal, mut stopped: watch::Receiver<bool>) {
     let mut tick = interval(WATCH_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let news = watched.entity_service.news();
@@ -133,9 +129,10 @@ async fn watch_all(
 
 impl WatchTargets {
     /// Checks files, certificates and the store, once a second. Blocks on the disk and on the store.
-    fn poll(&mut self, next_poll: &mut Instant) {
-        let predecessor_usage = self.predecessor_usage.take();
-        self.predecessor_usage = predecessor_usage.and_then(|mut left| left.take().then_some(left));
+    fn poll(&self, next_poll: &mut Instant) {
+        if let Some(usage) = &self.predecessor_usage {
+            usage.lock().update();
+        }
         let before = self.live.load_full();
         if matches!(self.reloader.check_now(), FileCheck::Reloaded(_)) {
             reload_tls(&self.tls);

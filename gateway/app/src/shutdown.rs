@@ -25,7 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::hot_upgrade::is_socket;
+use crate::hot_upgrade::{ReservationWriter, is_socket};
 
 /// From the closing of the old admin port to the draining of the old process.
 const LAST_CALLS: Duration = Duration::from_secs(1);
@@ -116,6 +116,8 @@ pub(crate) struct GracefulShutdown {
     pub(crate) close_admin: watch::Sender<bool>,
     /// The other nodes, which learn that this one leaves.
     pub(crate) cluster: Option<ClusterHandle>,
+    /// Without a cluster: passes the reservations of strict limits to a new process.
+    pub(crate) reservations: Option<ReservationWriter>,
 }
 
 /// How the process ends.
@@ -181,7 +183,12 @@ impl GracefulShutdown {
     async fn hand_over(&self) -> bool {
         tracing::info!("SIGQUIT: sending the listening sockets to the new process");
         let (sockets, path) = (self.sockets.clone(), self.upgrade_socket.clone());
-        let problem = match tokio::task::spawn_blocking(move || sockets.hand_over(&path)).await {
+        let reservations = self.reservations.clone();
+        let send = move || {
+            reservations.iter().for_each(ReservationWriter::announce);
+            sockets.hand_over(&path)
+        };
+        let problem = match tokio::task::spawn_blocking(send).await {
             Ok(Ok(())) => return true,
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
@@ -227,7 +234,16 @@ impl GracefulShutdown {
                     in_flight = self.unfinished(),
                     "handed over: open requests continue"
                 );
+                let writer = self
+                    .reservations
+                    .clone()
+                    .map(|writer| tokio::spawn(writer.run()));
                 self.finished(clock::monotonic()).await;
+                // The new process accepts no connection before the first file, so an idle process waits for it.
+                if let Some(mut writer) = writer {
+                    let _ = tokio::time::timeout(LINGER, &mut writer).await;
+                    writer.abort();
+                }
             }
         }
     }

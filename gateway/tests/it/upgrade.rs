@@ -270,6 +270,38 @@ fn limits_go_on_where_the_old_process_was_and_a_stream_of_it_counts_late() {
 }
 
 #[test]
+fn strict_limits_count_the_requests_that_the_old_process_still_runs() {
+    let (upstream, next) = provider();
+    let limits = "rate_limits: [{requests: 3, every: 1d, enforcement: strict}, {concurrent: 2, enforcement: strict}]";
+    let conf = Conf::for_upstream(upstream.address).limited(limits);
+    let mut node = Node::start(&conf.server("drain_grace: 100s"));
+    let mut streams = [(); 2].map(|()| open_stream(&node));
+    let mut old = take_over(&mut node);
+    eventually("the data port of the old process is closed", || {
+        old.log().contains("handed over").then_some(())
+    });
+    assert_eq!(
+        node.post(CHAT, &chat(false)).status(),
+        429,
+        "both slots are taken"
+    );
+
+    next.send(()).expect("the provider waits");
+    eventually("one slot is free", || {
+        (node.post(CHAT, &chat(false)).status() == 200).then_some(())
+    });
+    assert_eq!(
+        node.post(CHAT, &chat(false)).status(),
+        429,
+        "the open stream is the third request"
+    );
+    next.send(()).expect("the provider waits");
+    streams.iter_mut().for_each(finish);
+    ends_well(&mut old);
+    assert_eq!(number(&node.settled("demo", "requests")["used"]) as u64, 3);
+}
+
+#[test]
 fn a_quit_before_its_time_waits_and_a_killed_old_process_loses_nothing_settled() {
     let (upstream, _next) = provider();
     let mut node = node(&upstream, 100);

@@ -58,7 +58,7 @@ pub(crate) fn reserve_selected_limits<'a>(
         let scope = applicable.scope;
         let limits = applicable.indexed_limits();
         for (index, limit) in limits.filter(|(_, limit)| is_selected(limit)) {
-            if let Some(rejection) = disk_rejection(limit, demand, now) {
+            if let Some(rejection) = node_rejection(limit, demand, now) {
                 reservations.release(now);
                 return Err(rejection);
             }
@@ -215,24 +215,27 @@ pub(super) fn preview_rejection(
         Some(claim) if claim.exceeds_share(now) => {
             Some(share_rejection(limit, &claim, demand, amount, now))
         }
-        _ => disk_rejection(limit, demand, now).or_else(|| {
+        _ => node_rejection(limit, demand, now).or_else(|| {
             let fits = limit.counter().fits(amount, limit.bound(now), now);
             (!fits).then(|| reject(limit, demand, amount, now))
         }),
     }
 }
 
-/// The refusal of a strict budget whose spend the node cannot record.
-fn disk_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Rejection> {
-    let is_strict_budget = limit.id.unit == Unit::Usd && limit.enforcement == Enforcement::Strict;
-    if !is_strict_budget || limit.shadow || !limit.table().is_disk_full() {
+/// The refusal of a strict limit that this node cannot keep: it is paused, or it is a budget whose spend the
+/// node cannot record.
+fn node_rejection(limit: &Limit, demand: &Demand, now: Timestamp) -> Option<Rejection> {
+    if limit.enforcement != Enforcement::Strict || limit.shadow {
         return None;
     }
+    let is_unrecorded = limit.id.unit == Unit::Usd && limit.table().is_disk_full();
+    let pause = limit.table().strict_pause().map(NodeRefusal::Paused);
+    let cause = is_unrecorded.then_some(NodeRefusal::DiskFull).or(pause)?;
     let requested = limit.worst_case(demand);
     (requested > 0).then(|| Rejection {
-        node_refusal: Some(NodeRefusal::DiskFull),
+        node_refusal: Some(cause),
         retry_after: TEMPORARY_RETRY,
-        ..refusal(limit, requested, requested, RejectionKind::Budget, now)
+        ..refusal(limit, requested, requested, rejection_kind(limit), now)
     })
 }
 

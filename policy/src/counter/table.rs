@@ -6,13 +6,14 @@
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use crate::counter::change_tracker::ChangeTracker;
 use crate::counter::{Bound, Cell, Counter, CounterId, LimitSource, SealWitness};
 use crate::fair::FairRegistry;
 use crate::limit::{Enforcement, Limit};
+use crate::node_refusal::StrictPause;
 use crate::scope::ScopeKind;
 use crate::time::Timestamp;
 
@@ -26,6 +27,8 @@ pub struct CounterTable {
     /// The number of nodes in the cluster; 0 without a cluster.
     nodes: AtomicU64,
     is_disk_full: AtomicBool,
+    /// One bit for each [`StrictPause`] that applies.
+    strict_pauses: AtomicU8,
     /// How many of the counters belong to end users, whichever node has seen them.
     user_counters: AtomicUsize,
     /// When a new end user last exceeded the bound on tracked users, in milliseconds since 1970; 0 if never.
@@ -150,6 +153,26 @@ impl CounterTable {
 
     pub(crate) fn is_disk_full(&self) -> bool {
         self.is_disk_full.load(Ordering::Relaxed)
+    }
+
+    /// Starts or ends a pause, during which strict limits admit nothing. Returns true if that is a change.
+    pub fn pause_strict_limits(&self, pause: StrictPause, is_paused: bool) -> bool {
+        let before = if is_paused {
+            self.strict_pauses.fetch_or(pause.bit(), Ordering::Relaxed)
+        } else {
+            self.strict_pauses
+                .fetch_and(!pause.bit(), Ordering::Relaxed)
+        };
+        (before & pause.bit() != 0) != is_paused
+    }
+
+    /// Returns why strict limits admit nothing, if they are paused.
+    #[must_use]
+    pub fn strict_pause(&self) -> Option<StrictPause> {
+        let bits = self.strict_pauses.load(Ordering::Relaxed);
+        StrictPause::ALL
+            .into_iter()
+            .find(|pause| bits & pause.bit() != 0)
     }
 
     /// Returns the number of counters that belong to end users.

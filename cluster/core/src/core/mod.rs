@@ -321,6 +321,7 @@ impl Core {
 
     fn maintain(&mut self, now: Now) {
         self.release_held_frames(now);
+        self.watch_other_databases(now);
         self.update_partition(now);
         self.clock.trust_own_clock(&self.local);
         self.update_clock_readiness(now);

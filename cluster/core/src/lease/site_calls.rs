@@ -24,7 +24,8 @@ use crate::time::Now;
 
 impl Leases {
     pub(super) fn begin_site_call(&mut self, id: u64, counters: &[Arc<str>], now: Now) {
-        if self.is_closed || self.router.may_lack_claims(now.mono) {
+        let is_paused = self.table.strict_pause().is_some();
+        if is_paused || self.is_closed || self.router.may_lack_claims(now.mono) {
             return self.answer_site_call(id, false);
         }
         let asks_peers = self

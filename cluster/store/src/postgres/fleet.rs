@@ -75,6 +75,10 @@ const SELECT_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND tas
 
 const READ_TERM: &str = "SELECT term FROM leader_term WHERE scope = $1 AND task = $2";
 
+const READ_HOLDER: &str = "
+    SELECT node::text, boot, (extract(epoch FROM lease_until - clock_timestamp()) * 1000)::bigint
+    FROM leader_term WHERE scope = $1 AND task = $2 AND lease_until > clock_timestamp()";
+
 const IS_HELD: &str = "
     SELECT 1 FROM leader_term
     WHERE scope = $1 AND task = $2 AND node = $3::text::uuid AND boot = $4 AND term = $5
@@ -262,6 +266,22 @@ impl ClusterStore for PostgresStore {
             let read = client.prepare_cached(READ_TERM).await?;
             let row = client.query_opt(&read, &[&scope, &task]).await?;
             Ok(row.map(|row| row.try_get(0)).transpose()?.map(unsigned))
+        })
+    }
+
+    fn lease_holder(
+        &self,
+        scope: &str,
+        task: &str,
+    ) -> Result<Option<(Origin, Duration)>, StoreError> {
+        self.call("read the holder of a lease", async |client| {
+            let read = client.prepare_cached(READ_HOLDER).await?;
+            let Some(row) = client.query_opt(&read, &[&scope, &task]).await? else {
+                return Ok(None);
+            };
+            let (node, boot) = (node_of(row.try_get(0)?)?, unsigned(row.try_get(1)?));
+            let left = Duration::from_millis(unsigned(row.try_get(2)?));
+            Ok(Some((Origin { node, boot }, left)))
         })
     }
 

@@ -38,6 +38,12 @@ const ADMIN_PORT_DELAY: Duration = Duration::from_millis(800);
 /// wait in the kernel.
 const MAX_ACCEPT_DELAY: Duration = Duration::from_secs(30);
 
+/// The same without a cluster, where the new process waits only for a file of the old one.
+const MAX_RESERVATIONS_DELAY: Duration = Duration::from_secs(15);
+
+/// How often the new process reads that file and the old process's records meanwhile.
+const RESERVATIONS_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Opens the data port once the node has caught up. Returns `None` without a cluster.
 pub(super) fn serve_when_caught_up(
     parts: &NodeComponents,
@@ -95,7 +101,30 @@ pub(super) fn take_over(
     } else {
         tracing::error!("not caught up with the cluster: the old process may still use its ports");
     }
+    await_reservations(parts);
     Ok(admin)
+}
+
+/// Without a cluster, waits until the old process admits nothing on strict limits, and its usage is counted.
+fn await_reservations(parts: &NodeComponents) {
+    let Some(usage) = &parts.predecessor_usage else {
+        return;
+    };
+    let start = clock::monotonic();
+    loop {
+        let mut usage = usage.lock();
+        usage.update();
+        if !usage.may_admit() {
+            return;
+        }
+        if start.elapsed() >= MAX_RESERVATIONS_DELAY {
+            return tracing::error!(
+                "the reservations of the old process are unknown: strict limits can be exceeded"
+            );
+        }
+        drop(usage);
+        thread::sleep(RESERVATIONS_INTERVAL);
+    }
 }
 
 /// Joins the threads of the start.

@@ -60,6 +60,7 @@ use gateway_telemetry::metrics::OTHER;
 use gateway_telemetry::otlp::OtlpExport;
 use gateway_telemetry::readiness::{Degraded, Readiness};
 use gateway_telemetry::{LogFormat, Metrics};
+use parking_lot::Mutex;
 use pingora_core::server::RunArgs;
 use policy::{Clock, CounterTable, UsagePredictor};
 pub(crate) use store::{check_store, store_config};
@@ -69,7 +70,7 @@ use self::cluster::{ClusterHandleNotifier, LiveLimits, cluster_config};
 use self::data_port::{BoundPorts, DataPort};
 use self::recording::{content_log, refusal_log, start_otlp, tool_audit, usage_export};
 use crate::config_watcher::{ConfigWatcher, StoreRecovery, WatchTargets};
-use crate::hot_upgrade::PredecessorUsage;
+use crate::hot_upgrade::{PredecessorUsage, ReservationWriter};
 use crate::shutdown::GracefulShutdown;
 
 /// Runs a node until a signal ends it.
@@ -106,8 +107,8 @@ struct NodeComponents {
     store_pending: Arc<AtomicBool>,
     /// The bound sockets, until the data plane and the admin port take them.
     ports: BoundPorts,
-    /// The usage of the old process after a hot upgrade, until the config watcher takes it.
-    predecessor_usage: Option<PredecessorUsage>,
+    /// The usage of the old process after a hot upgrade without a cluster.
+    predecessor_usage: Option<Arc<Mutex<PredecessorUsage>>>,
     tls: Certificates,
     sites: sites::SiteRole,
     /// Exports traces and metrics, if a collector is configured.
@@ -119,8 +120,8 @@ struct NodeComponents {
 }
 
 impl NodeComponents {
-    /// Returns what the config watcher checks, and takes `predecessor_usage` out of `self`.
-    fn watched(&mut self) -> WatchTargets {
+    /// Returns what the config watcher checks.
+    fn watched(&self) -> WatchTargets {
         WatchTargets {
             reloader: self.reloader.clone(),
             entity_service: self.entity_service.clone(),
@@ -128,7 +129,7 @@ impl NodeComponents {
             live: self.live.clone(),
             budgets: self.budgets.clone(),
             tls: self.tls.all(),
-            predecessor_usage: self.predecessor_usage.take(),
+            predecessor_usage: self.predecessor_usage.clone(),
             recovery: StoreRecovery {
                 node: self.node.clone(),
                 counters: self.cluster.is_none().then(|| self.counters.clone()),
@@ -317,6 +318,13 @@ fn drain(
         cut: parts.abort_requests.clone(),
         close_admin,
         cluster: parts.cluster.clone(),
+        reservations: parts.cluster.is_none().then(|| ReservationWriter {
+            data_dir: parts.startup.data_dir.clone(),
+            boot: parts.node.boot(),
+            counters: parts.counters.clone(),
+            recorder: parts.services.recorder.clone(),
+            clock: parts.clock.clone(),
+        }),
     }
 }
 
@@ -360,12 +368,19 @@ fn load_config(conf: &Path) -> anyhow::Result<LoadedConfig> {
 
 /// Returns the usage of the old process after a hot upgrade. Returns `None` in a cluster, which counts the
 /// old process like any other node.
-fn predecessor_usage(node: &mut Node, counters: &Arc<CounterTable>) -> Option<PredecessorUsage> {
-    let predecessor = node.predecessor()?;
-    Some(PredecessorUsage {
-        predecessor,
-        counters: counters.clone(),
-    })
+fn predecessor_usage(
+    node: &mut Node,
+    startup: &StartupConfig,
+    counters: &Arc<CounterTable>,
+    clock: Arc<dyn Clock>,
+) -> Option<Arc<Mutex<PredecessorUsage>>> {
+    let usage = PredecessorUsage::new(
+        node.predecessor()?,
+        &startup.data_dir,
+        counters.clone(),
+        clock,
+    );
+    Some(Arc::new(Mutex::new(usage)))
 }
 
 fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
@@ -457,7 +472,7 @@ fn build(conf: &Path, upgrade: bool) -> anyhow::Result<NodeComponents> {
         prices,
         entity_service: started.entity_service,
         node_id: startup.node_id.as_str().into(),
-        predecessor_usage: predecessor_usage(&mut node, &counters),
+        predecessor_usage: predecessor_usage(&mut node, &startup, &counters, time),
         cluster: node.cluster(),
         counters,
         store_pending: Arc::new(AtomicBool::new(node.degraded())),

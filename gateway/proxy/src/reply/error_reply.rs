@@ -137,7 +137,9 @@ impl ErrorReply {
                     NodeRefusal::Quota { .. } | NodeRefusal::NoLease | NodeRefusal::LeasedElsewhere,
                 ),
             ) => (ErrorReason::NodeQuotaUsed, Some(true)),
-            (_, Some(NodeRefusal::DiskFull)) => (ErrorReason::NotReady, Some(true)),
+            (_, Some(NodeRefusal::DiskFull | NodeRefusal::Paused(_))) => {
+                (ErrorReason::NotReady, Some(true))
+            }
             (RejectionKind::TooLargeForLimit { .. }, _) if budget => {
                 (ErrorReason::BudgetSpent, Some(false))
             }

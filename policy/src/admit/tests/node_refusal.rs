@@ -142,3 +142,23 @@ fn a_shadow_limit_needs_no_lease() {
     let admitted = world.ask(&demand()).into_result().expect("admitted");
     assert_eq!(admitted.shadowed, []);
 }
+
+#[test]
+fn a_pause_refuses_only_strict_limits_and_only_while_it_lasts() {
+    use crate::node_refusal::StrictPause::{OtherDatabase, StandaloneNode};
+
+    let table = Arc::new(CounterTable::new());
+    let world = |limit| World::with(&table, &[("key", &[limit])], |_| {});
+    let (strict, eventual) = (world("9 requests/1h strict"), world("9 requests/1d"));
+    assert!(table.pause_strict_limits(OtherDatabase, true));
+    assert!(table.pause_strict_limits(StandaloneNode, true));
+    assert!(!table.pause_strict_limits(StandaloneNode, true));
+    drop(admitted(eventual.ask(&demand())));
+    for pause in [OtherDatabase, StandaloneNode] {
+        let rejection = rejected(strict.ask(&demand()));
+        assert_eq!(rejection.node_refusal, Some(NodeRefusal::Paused(pause)));
+        assert!(rejection.to_string().contains(pause.reason()));
+        assert!(table.pause_strict_limits(pause, false));
+    }
+    drop(admitted(strict.ask(&demand())));
+}

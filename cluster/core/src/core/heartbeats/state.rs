@@ -212,6 +212,11 @@ impl HeartbeatTable {
         })
     }
 
+    /// Returns the boot number in a node's row, and true if that process has shut down.
+    pub(crate) fn latest_process(&self, node: NodeKey) -> Option<(u64, bool)> {
+        self.row(node).map(|row| (row.boot, row.has_departed))
+    }
+
     /// Returns true if the node of `origin` has a row from a later process.
     pub(crate) fn is_replaced(&self, origin: Origin) -> bool {
         self.row(origin.node)

@@ -157,3 +157,83 @@ fn a_process_that_the_cluster_has_folded_ends() {
         );
     }
 }
+
+/// Returns a node that has refused `PEER`, and whose database has these rows.
+fn beside_other_database(boot: u64, rows: Vec<HeartbeatRow>, saw_peer_run: bool) -> Bench {
+    let mut bench = Bench::with(|config| config.me.boot = boot);
+    let address = saw_peer_run.then(|| SocketAddr::from(([127, 0, 0, 2], 1)));
+    bench
+        .core
+        .restore_known_nodes(KnownNodes::from([(PEER.node, address)]));
+    bench.pass(10);
+    bench.read_rows(Ok(rows));
+    bench.link_unproven(1, PEER);
+    bench.frame(1, Frame::OtherDatabase);
+    bench
+}
+
+#[test]
+fn only_the_node_on_the_copy_of_a_database_pauses_strict_limits() {
+    let earlier = row(origin(2, 19));
+    let departed = HeartbeatRow {
+        name: crate::heartbeat::DEPARTED_NAME.to_owned(),
+        ..earlier.clone()
+    };
+    for (case, boot, rows, saw_peer_run, is_paused) in [
+        (
+            "the dump has the peer's process",
+            30,
+            vec![row(PEER)],
+            false,
+            true,
+        ),
+        (
+            "the peer has restarted since the dump",
+            30,
+            vec![earlier.clone()],
+            true,
+            true,
+        ),
+        ("the peer has joined since the dump", 30, vec![], true, true),
+        ("the peer is a stranger", 30, vec![], false, false),
+        (
+            "the peer has left for a copy",
+            30,
+            vec![departed],
+            true,
+            false,
+        ),
+        (
+            "the peer was killed, and has moved",
+            10,
+            vec![earlier.clone()],
+            true,
+            false,
+        ),
+        (
+            "the peer had moved before this start",
+            30,
+            vec![earlier],
+            false,
+            false,
+        ),
+    ] {
+        let bench = beside_other_database(boot, rows, saw_peer_run);
+        assert_eq!(bench.table.strict_pause().is_some(), is_paused, "{case}");
+    }
+}
+
+#[test]
+fn the_pause_ends_when_the_member_has_moved_or_stays_away() {
+    for has_moved in [true, false] {
+        let mut bench = beside_other_database(30, vec![row(PEER)], false);
+        bench.pass(20_000);
+        assert!(bench.table.strict_pause().is_some());
+        if has_moved {
+            bench.read_rows(Ok(vec![row(origin(2, 40))]));
+        } else {
+            bench.pass(6_000);
+        }
+        assert_eq!(bench.table.strict_pause(), None);
+    }
+}

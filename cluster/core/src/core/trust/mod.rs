@@ -11,9 +11,10 @@
 //! While a peer is neither proven nor refused, as during a database outage, it shares counters and leases.
 //! Its entities and revocations are held back, unless it is one of the [`KnownNodes`].
 
+mod moves;
 mod seeds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -39,6 +40,10 @@ const MAX_HELD_FRAMES: usize = 64;
 pub(super) struct Trust {
     peers: BTreeMap<Origin, PeerTrust>,
     known: KnownNodes,
+    /// The nodes that were running when this node's previous process ended.
+    running_at_start: BTreeSet<NodeKey>,
+    /// The members that use the original of this node's database, and when each was last known to run.
+    elsewhere: BTreeMap<Origin, Duration>,
     /// The seed addresses from the configuration and from discovery.
     listed_seeds: Vec<SocketAddr>,
     listed_nodes: u64,
@@ -154,6 +159,8 @@ impl Core {
             self.on_link_down(id, origin.node, now);
         }
         self.local.membership.exclude(origin);
+        self.note_other_database(origin, now);
+        self.watch_other_databases(now);
         self.local.members_changed = true;
     }
 

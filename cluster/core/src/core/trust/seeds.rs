@@ -9,6 +9,8 @@ use crate::heartbeat::{DEPARTED_NAME, HeartbeatRow, KnownNodes};
 impl Core {
     /// Restores the nodes that the previous process saved to disk, and uses their addresses as seeds.
     pub fn restore_known_nodes(&mut self, known: KnownNodes) {
+        let running = known.iter().filter(|(_, address)| address.is_some());
+        self.trust.running_at_start = running.map(|(node, _)| *node).collect();
         self.trust.known = known;
         self.update_seeds();
     }

@@ -76,4 +76,9 @@ fn a_node_with_the_secret_and_another_database_is_refused() {
     for node in &fleet.nodes[..2] {
         assert_eq!([&key, &own_key].map(|key| status(node, key)), [200, 401]);
     }
+    let strict = serde_json::json!({"name": "strict", "providers": [{"name": "openai"}],
+        "rate_limits": [{"requests": 9, "every": "1d", "enforcement": "strict"}]});
+    let statuses =
+        [0, 2].map(|node| status(&fleet.nodes[node], &fleet.nodes[node].made_key(&strict)));
+    assert_eq!(statuses, [200, 503], "only the node that has moved yields");
 }
