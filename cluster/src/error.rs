@@ -24,6 +24,16 @@ pub enum StartError {
     /// Another process uses this folder.
     #[error("{} is in use by another node: each node needs its own data_dir", path.display())]
     Locked { path: PathBuf },
+    /// The node of this folder runs elsewhere. `owner_file` is set if the folder stays marked as a copy.
+    #[error(
+        "the node of {} runs elsewhere, so one of the two data directories is a copy: empty the copy to make it a new node{}",
+        path.display(),
+        owner_file.as_ref().map_or(String::new(), |file| format!("; if it replaces the original, stop that and delete {}", file.display()))
+    )]
+    Copied {
+        path: PathBuf,
+        owner_file: Option<PathBuf>,
+    },
     /// Another process is starting on this folder or taking it over.
     #[error("an upgrade is already running in {}", path.display())]
     Upgrading { path: PathBuf },

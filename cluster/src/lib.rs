@@ -88,7 +88,7 @@ pub use driver::{
     ClaimClient, ClaimTicket, ClusterEventReceiver, ClusterHandle, LeaseClient, LeaseTicket,
     RecvError,
 };
-pub use entity_log::{EntityLog, KeepAfterRestore, Persisted};
+pub use entity_log::{ACCEPTED_DUMP_KIND, EntityLog, KeepAfterRestore, Persisted};
 pub use error::{ClusterError, FlushError, RestoreError, StartError};
 pub use journal::{COMMIT_INTERVAL, Recorder, UnsettledRequest};
 pub use node::{

@@ -54,7 +54,7 @@ impl Restore<'_> {
         let has_source = sources.iter().any(Option::is_some);
         let mut writes = kept_writes(
             &restored,
-            latest(sources.into_iter().flatten().flatten()),
+            &latest(sources.into_iter().flatten().flatten()),
             keep,
         );
         // Without a readable database, `finish` refuses to restore a site.

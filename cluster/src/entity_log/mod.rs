@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 
 use self::last_good::LastGoodLine;
 pub(crate) use self::last_good::{LastGoodContents, LastGoodFile};
-pub use self::restored::KeepAfterRestore;
-pub(crate) use self::restored::{Entities, keep_ended_access, kept_writes};
+pub use self::restored::{ACCEPTED_DUMP_KIND, KeepAfterRestore};
+pub(crate) use self::restored::{Entities, accept_dump, kept_writes};
 pub use self::revocation::Persisted;
 use self::revocation::{RevocationListener, Revocations};
 use crate::error::{StartError, file_error};
@@ -49,6 +49,8 @@ struct EntityLogShared {
     store: Arc<dyn Store>,
     last_good: LastGoodFile,
     key: Mutex<AuditKey>,
+    /// Selects the changes that survive an accepted dump.
+    keep: KeepAfterRestore,
     loaded: Mutex<Vec<Entity>>,
     /// The kinds and names of the entities that were already deleted when the node started.
     deleted: BTreeSet<(String, String)>,
@@ -80,14 +82,20 @@ struct EntityReadProgress {
 }
 
 impl EntityLog {
-    /// Reads all entities from the store and writes them to the last-good file in `data_dir`. Keeps
-    /// revocations that are pending there, or that the store has lost.
+    /// Reads all entities from the store and writes them to the last-good file in `data_dir`. Before that, it
+    /// writes back what Postgres has lost. Keeps revocations that are pending in the file.
     pub(crate) fn open(
         store: Arc<dyn Store>,
         key: AuditKey,
+        keep: KeepAfterRestore,
         data_dir: &Path,
     ) -> Result<Self, StartError> {
         let last_good = LastGoodFile::new(data_dir);
+        // For SQLite, `tyr restore` has already decided which changes stay.
+        if store.postgres().is_some() {
+            restored::repair_at_start(&*store, &key, &last_good, keep)
+                .map_err(StartError::Store)?;
+        }
         let loaded = read_entities(&*store).map_err(StartError::Store)?;
         let mut seen = EntityReadProgress {
             revision: loaded.last().map_or(0, |last| last.revision),
@@ -102,7 +110,15 @@ impl EntityLog {
             seen.gap = true;
         }
         let revocations = Revocations::new(pending);
-        Ok(Self::new(store, last_good, key, loaded, seen, revocations))
+        Ok(Self::new(
+            store,
+            last_good,
+            key,
+            keep,
+            loaded,
+            seen,
+            revocations,
+        ))
     }
 
     /// Reads the last-good file in `data_dir`, for a start without the store. Once the store is
@@ -110,6 +126,7 @@ impl EntityLog {
     pub(crate) fn open_last_good(
         store: Arc<dyn Store>,
         key: AuditKey,
+        keep: KeepAfterRestore,
         data_dir: &Path,
     ) -> Result<Self, StartError> {
         let last_good = LastGoodFile::new(data_dir);
@@ -120,13 +137,22 @@ impl EntityLog {
         };
         let loaded = contents.entities.into_values().collect();
         let revocations = Revocations::new(contents.pending);
-        Ok(Self::new(store, last_good, key, loaded, seen, revocations))
+        Ok(Self::new(
+            store,
+            last_good,
+            key,
+            keep,
+            loaded,
+            seen,
+            revocations,
+        ))
     }
 
     fn new(
         store: Arc<dyn Store>,
         last_good: LastGoodFile,
         key: AuditKey,
+        keep: KeepAfterRestore,
         mut loaded: Vec<Entity>,
         seen: EntityReadProgress,
         revocations: Revocations,
@@ -139,6 +165,7 @@ impl EntityLog {
                 store,
                 last_good,
                 key: Mutex::new(key),
+                keep,
                 loaded: Mutex::new(loaded),
                 deleted,
                 revision: AtomicU64::new(seen.revision),
@@ -355,8 +382,9 @@ impl EntityLog {
     /// up to that revision.
     fn note(&self, seen: &mut EntityReadProgress, entities: &[Entity], up_to: Option<u64>) {
         let entities = entities.iter().cloned().map(LastGoodLine::Entity);
+        // Until the comparison after a restore is done, the file must show that its knowledge is older.
         let up_to = up_to
-            .filter(|_| !seen.gap)
+            .filter(|_| !seen.gap && !seen.needs_resync)
             .map(|revision| LastGoodLine::Seen { revision });
         let mut lines = vec![LastGoodLine::Begin {}];
         lines.extend(entities.chain([LastGoodLine::Commit {}]).chain(up_to));

@@ -1,8 +1,7 @@
-//! Repairs a store that was restored to an earlier state while nodes run, by a failover that lost
-//! writes or from a backup.
+//! Repairs a store that was restored to an earlier state, by a failover that lost writes or from a backup.
 //!
-//! Each node compares the revision of the store with what it has seen, before each write and with
-//! each poll. The first node that has seen more raises the revision of the store by a large step,
+//! Each node compares the revision of the store with what it has seen: at its start, before each write and
+//! with each poll. The first node that has seen more raises the revision of the store by a large step,
 //! which the others notice. Each node then compares all entities once: it writes lost changes back
 //! from its last-good file and reads the others. An interrupted comparison is repeated with the
 //! next poll.
@@ -10,24 +9,28 @@
 //! That first node may have missed changes, and what it writes back gets a new revision but keeps its
 //! time. So between revisions on both sides of a step, the time of the change decides.
 //!
-//! A node that starts takes the store as it is, so that a backup can undo changes while no node runs.
-//! It only writes back the changes that have ended access, such as a rotation or a deletion of a key.
+//! An operator undoes changes by accepting the restored state ([`accept_dump`]). A node whose knowledge is
+//! older than that writes back only the changes that have ended access, such as the rotation of a key.
 //!
 //! For example, a node has seen revision 120, and the store is restored to revision 100. The node raises the
 //! store's revision to at least 120 + 1,048,576 (`REVISION_GAP`), and writes back the entities that changed
 //! in revisions 101 to 120. A node that had seen only revision 110 notices the jump and compares too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
-use cluster_core::entity::{Change, Entity, EntityWrite, Expect};
+use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 use cluster_store::audit::AuditKey;
 use cluster_store::{REVISION_GAP, Store, StoreError, WriteError};
 use policy::Timestamp;
 
 use crate::entity_log::{
-    EntityLog, EntityReadProgress, LastGoodFile, log_audit_row, read_entities,
+    EntityLog, EntityReadProgress, LastGoodContents, LastGoodFile, log_audit_row, read_entities,
 };
+
+/// The kind of the entity that marks the last accepted dump. Its body is the revision of that moment. As an
+/// entity, it is itself written back after a later restore.
+pub const ACCEPTED_DUMP_KIND: &str = "accepted_dump";
+const ACCEPTED_DUMP_NAME: &str = "latest";
 
 /// Number of entities per transaction.
 const WRITE_AT_ONCE: usize = 500;
@@ -43,33 +46,73 @@ pub(crate) type Entities = BTreeMap<(String, String), Entity>;
 /// entity's later state, and returns what to write over the backup, if anything.
 pub type KeepAfterRestore = fn(Option<&str>, &Entity) -> Option<EntityWrite>;
 
-/// Runs at a start. If the store was restored since the last-good file was written, writes back the
-/// changes that `keep` selects. It also raises the store's revision, so that nodes which start
-/// later notice the restore.
-pub(crate) fn keep_ended_access(
+/// Marks the store's present state as wanted, so that nodes do not write back the changes that it lacks.
+pub(crate) fn accept_dump(
+    store: &dyn Store,
+    change: &Change,
+    key: &AuditKey,
+) -> Result<(), WriteError> {
+    let write = EntityWrite {
+        kind: ACCEPTED_DUMP_KIND.to_owned(),
+        name: ACCEPTED_DUMP_NAME.to_owned(),
+        expect: Expect::Any,
+        body: Some(raise_revision(store)?.to_string()),
+        changed_at: None,
+    };
+    log_audit_row(&store.write_entities(&[write], change, key)?.row);
+    Ok(())
+}
+
+/// Raises the store's revision above all that nodes have seen, and returns it.
+fn raise_revision(store: &dyn Store) -> Result<u64, StoreError> {
+    let (revision, _) = store.ensure_revision(0)?;
+    Ok(store.ensure_revision(revision + REVISION_GAP)?.0)
+}
+
+/// Writes back what the store has lost since the last-good file was written. It also raises the store's
+/// revision, so that the other nodes notice the restore.
+pub(super) fn repair_at_start(
     store: &dyn Store,
     key: &AuditKey,
-    data_dir: &Path,
+    last_good: &LastGoodFile,
     keep: KeepAfterRestore,
 ) -> Result<(), StoreError> {
-    let last_good = LastGoodFile::new(data_dir);
-    let unreadable = |error| StoreError::failed("read the local copy of the entities", error);
     let seen = last_good.seen().map_err(unreadable)?;
     if seen == 0 {
         return Ok(());
     }
     let (revision, is_raised) = store.ensure_revision(seen)?;
-    if !is_raised && !is_across_restore(seen, revision) {
-        return Ok(());
+    let is_noticed = is_raised || is_across_restore(seen, revision);
+    // A node with an empty data directory cannot notice a restore, and its writes use the lost revisions
+    // again. The store has the same history only if it still has the last change that this node has seen.
+    if !is_noticed {
+        let last = last_good.changed_in(seen).map_err(unreadable)?;
+        let stored = store.entities_since(seen - 1, 1)?;
+        if stored.first().is_some_and(|entity| last.contains(entity)) {
+            return Ok(());
+        }
     }
-    let known = last_good.read().map_err(unreadable)?.entities;
-    let select = |stored: &Entities| kept_writes(stored, known.clone(), keep);
-    let (_, writes) = write_back(store, key, &known, select)?;
-    tracing::warn!(
-        kept = writes.len(),
-        "the store was restored: later changes are undone, except those that ended access"
-    );
-    Ok(())
+    let known = last_good.read().map_err(unreadable)?;
+    if !is_noticed {
+        if !has_lost_changes(&known.entities, &stored(store)?) {
+            return Ok(());
+        }
+        raise_revision(store)?;
+    }
+    write_back(store, key, |stored| repairs(&known, stored, keep)).map(drop)
+}
+
+/// Returns true if the store cannot have reached its state from the known one.
+fn has_lost_changes(known: &Entities, stored: &Entities) -> bool {
+    known.iter().any(|(place, known)| {
+        stored
+            .get(place)
+            .is_none_or(|found| found.revision <= known.revision && found.body != known.body)
+    })
+}
+
+fn unreadable(error: std::io::Error) -> StoreError {
+    StoreError::failed("read the local copy of the entities", error)
 }
 
 /// Writes what `select` finds missing in the store. Returns the stored entities and the writes. Several nodes
@@ -77,22 +120,27 @@ pub(crate) fn keep_ended_access(
 fn write_back(
     store: &dyn Store,
     key: &AuditKey,
-    known: &Entities,
     select: impl Fn(&Entities) -> Vec<EntityWrite>,
 ) -> Result<(Entities, Vec<EntityWrite>), StoreError> {
-    // The audit rows get the time of the newest change, because lost entities may be older than the
-    // audit log's retention.
-    let newest = known.values().map(|entity| entity.changed_at).max();
+    let now = store.server_time()?.map(|time| time.clock);
     for _ in 0..COMPARISONS_MAX {
         let stored = stored(store)?;
         let writes = select(&stored);
         let written = writes.chunks(WRITE_AT_ONCE).try_for_each(|some| {
-            let change = restore_change(some, newest.unwrap_or_default());
+            let change = restore_change(some, now.unwrap_or_default());
             log_audit_row(&store.write_entities(some, &change, key)?.row);
             Ok(())
         });
         match written {
-            Ok(()) => return Ok((stored, writes)),
+            Ok(()) => {
+                if !writes.is_empty() {
+                    tracing::warn!(
+                        entities = writes.len(),
+                        "the store was restored; the audit log lists what was written back"
+                    );
+                }
+                return Ok((stored, writes));
+            }
             Err(WriteError::Stale { .. }) => {}
             Err(WriteError::Store(error)) => return Err(error),
         }
@@ -104,20 +152,22 @@ fn write_back(
 /// Returns the changes since a backup that a restore must not undo.
 pub(crate) fn kept_writes(
     restored: &Entities,
-    later: Entities,
+    later: &Entities,
     keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
 ) -> Vec<EntityWrite> {
-    let mut writes = Vec::new();
-    for (id, later) in later {
-        let earlier = restored.get(&id);
-        let body = earlier.and_then(|earlier| earlier.body.as_deref());
-        if body != later.body.as_deref()
-            && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at)
-        {
-            writes.extend(keep(body, &later));
-        }
-    }
-    writes
+    let kept = |(place, later)| kept_write(restored.get(place), later, &keep);
+    later.iter().filter_map(kept).collect()
+}
+
+fn kept_write(
+    earlier: Option<&Entity>,
+    later: &Entity,
+    keep: impl Fn(Option<&str>, &Entity) -> Option<EntityWrite>,
+) -> Option<EntityWrite> {
+    let body = earlier.and_then(|earlier| earlier.body.as_deref());
+    let is_changed = body != later.body.as_deref()
+        && earlier.is_none_or(|earlier| earlier.changed_at <= later.changed_at);
+    is_changed.then(|| keep(body, later)).flatten()
 }
 
 impl EntityLog {
@@ -141,9 +191,10 @@ impl EntityLog {
             return Ok(self.shared.store.postgres().map(|_| revision));
         }
         seen.needs_resync = true;
-        let known = self.known()?;
-        let select = |stored: &Entities| lost(&known, stored);
-        let (stored, lost) = write_back(&*self.shared.store, &self.key(), &known, select)?;
+        let known = self.shared.last_good.read().map_err(unreadable)?;
+        let select = |stored: &Entities| repairs(&known, stored, self.shared.keep);
+        let (stored, lost) = write_back(&*self.shared.store, &self.key(), select)?;
+        let known = known.entities;
         let places: BTreeSet<_> = lost
             .iter()
             .map(|write| (&write.kind, &write.name))
@@ -156,12 +207,6 @@ impl EntityLog {
             .map(|(_, entity)| entity)
             .collect();
         news.sort_by_key(|entity| entity.revision);
-        if !lost.is_empty() {
-            tracing::warn!(
-                entities = lost.len(),
-                "lost changes were written back to the store"
-            );
-        }
         // The entities that were written back have later revisions, so the next poll reads them
         // like any other change.
         seen.revision = revision;
@@ -183,19 +228,13 @@ impl EntityLog {
         let last = page.last().map_or(0, |entity| entity.revision);
         seen.needs_resync |= is_across_restore(seen.revision, last);
         if seen.needs_resync {
-            let known = self.known()?;
+            let known = self.shared.last_good.read().map_err(unreadable)?.entities;
             page.retain(|offered| {
                 let known = known.get(&(offered.kind.clone(), offered.name.clone()));
                 known.is_none_or(|known| !is_later(known, offered))
             });
         }
         Ok(())
-    }
-
-    fn known(&self) -> Result<Entities, StoreError> {
-        let contents = self.shared.last_good.read();
-        let contents = contents.map_err(|error| StoreError::failed("read the local copy", error));
-        Ok(contents?.entities)
     }
 }
 
@@ -204,7 +243,16 @@ fn stored(store: &dyn Store) -> Result<Entities, StoreError> {
     Ok(read_entities(store)?.into_iter().map(with_place).collect())
 }
 
+/// Returns the audit row that lists these writes, such as `{"virtual_key/shop": "deleted"}`.
 fn restore_change(lost: &[EntityWrite], at: Timestamp) -> Change {
+    let listed = lost.iter().enumerate().map(|(number, write)| {
+        // A revocation is named by the hash of a key, which readers of the audit log must not get.
+        let place = match &*write.kind {
+            REVOCATION_KIND => format!("{REVOCATION_KIND}/{number}"),
+            kind => format!("{kind}/{}", write.name),
+        };
+        (place, write.body.as_ref().map_or("deleted", |_| "written"))
+    });
     Change {
         at,
         actor: "tyr".to_owned(),
@@ -213,7 +261,7 @@ fn restore_change(lost: &[EntityWrite], at: Timestamp) -> Change {
         kind: "entities".to_owned(),
         name: lost.len().to_string(),
         before: None,
-        after: None,
+        after: Some(serde_json::Value::from_iter(listed).to_string()),
     }
 }
 
@@ -228,28 +276,53 @@ fn is_later(known: &Entity, other: &Entity) -> bool {
     if is_across_restore(known.revision, other.revision) {
         known.changed_at > other.changed_at && known.body != other.body
     } else {
-        known.revision > other.revision
+        // The time matters if the store has used lost revisions again before a node noticed the restore.
+        known.revision > other.revision && known.changed_at >= other.changed_at
     }
 }
 
-/// Returns a write for each entity whose local state is newer than the stored one. A deletion is
-/// written even if the store lacks the entity, because a node that was cut off may still have it.
-fn lost(known: &Entities, stored: &Entities) -> Vec<EntityWrite> {
+/// Returns the writes after which the store and a node that knows `known` agree.
+fn repairs(
+    known: &LastGoodContents,
+    stored: &Entities,
+    keep: KeepAfterRestore,
+) -> Vec<EntityWrite> {
+    let accepted = stored.get(&(ACCEPTED_DUMP_KIND.to_owned(), ACCEPTED_DUMP_NAME.to_owned()));
+    let accepted_at = accepted.and_then(|marker| marker.body.as_deref()?.parse::<u64>().ok());
+    let is_undone = accepted_at.is_some_and(|revision| known.seen < revision);
     let write = |(place, entity): (&(String, String), &Entity)| {
         let found = stored.get(place);
-        if found.is_some_and(|found| !is_later(entity, found)) {
-            return None;
-        }
+        let lost = if is_undone {
+            kept_write(found, entity, keep).map(|write| write.body)
+        } else {
+            // A deletion is written even if the store lacks the entity, because a node that was cut off
+            // may still have it.
+            let is_lost = found.is_none_or(|found| is_later(entity, found));
+            is_lost.then(|| entity.body.as_deref().map(str::to_owned))
+        };
+        let (body, changed_at) = match lost {
+            Some(body) => (body, entity.changed_at),
+            None => reissued(entity, found)?,
+        };
         let live = found.filter(|found| found.body.is_some());
         Some(EntityWrite {
             kind: entity.kind.clone(),
             name: entity.name.clone(),
             expect: live.map_or(Expect::Absent, |found| Expect::Revision(found.revision)),
-            body: entity.body.as_deref().map(str::to_owned),
-            changed_at: Some(entity.changed_at),
+            body,
+            changed_at: Some(changed_at),
         })
     };
-    known.iter().filter_map(write).collect()
+    known.entities.iter().filter_map(write).collect()
+}
+
+/// Returns the body and the time of the stored state, if it needs a new revision to replace the known state.
+/// Running nodes ignore a revision that is not above the one that they have.
+fn reissued(known: &Entity, found: Option<&Entity>) -> Option<(Option<String>, Timestamp)> {
+    let body = found.and_then(|found| found.body.as_deref());
+    let is_ignored =
+        body != known.body.as_deref() && found.is_none_or(|found| found.revision <= known.revision);
+    is_ignored.then(|| (body.map(str::to_owned), found.unwrap_or(known).changed_at))
 }
 
 #[cfg(test)]
@@ -275,7 +348,7 @@ mod tests {
             by_other_node.unwrap();
             missing()
         };
-        let (stored, writes) = write_back(&store, &key, &Entities::new(), select).unwrap();
+        let (stored, writes) = write_back(&store, &key, select).unwrap();
         assert_eq!((comparisons.get(), stored.len(), writes.len()), (2, 1, 0));
     }
 }

@@ -90,6 +90,16 @@ impl LossDetector {
         self.is_saved = false;
     }
 
+    /// Remembers the last record of the process that this one has replaced. That process may have stored its
+    /// records in another database.
+    pub(super) fn watch_predecessor(&mut self, boot: u64) {
+        let segments = self.stored.list().into_iter();
+        let last = segments.filter(|(id, _)| id.boot == boot).max();
+        if let Some(record) = last.and_then(|(id, len)| last_record(&self.stored.dir, id, len)) {
+            self.note_stored(&record);
+        }
+    }
+
     pub(super) fn last_stored(&self) -> Option<&Witness> {
         self.witnesses.last()
     }
@@ -137,19 +147,20 @@ impl LossDetector {
         }
     }
 
-    /// Checks that the store still has the remembered records, and repairs it if it does not. Fails if the store
-    /// is unreachable.
+    /// Checks that the store still has the remembered records, and repairs it if it does not. After a repair,
+    /// returns the number of records that were written back. Fails if the store is unreachable.
     pub(super) fn check(
         &mut self,
         store: &PostgresStore,
         backlog: &Backlog,
         in_cluster: bool,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<u64>, StoreError> {
         let all = Vec::from_iter(self.horizon.iter().chain(&self.witnesses).cloned());
         let lost = store.lost_records(&all)?;
-        if lost.is_empty() {
+        let repaired = if lost.is_empty() {
             self.witnesses
                 .drain(..self.witnesses.len().saturating_sub(1));
+            None
         } else {
             // The records go first, because the counters are raised by what is missing after them.
             let records = self.send_all_again(store, backlog)?;
@@ -173,9 +184,10 @@ impl LossDetector {
                 .retain(|(id, _)| lost.contains(id) && !gone.contains(id));
             self.horizon.take_if(|(id, _)| gone.contains(id));
             self.is_saved = false;
-        }
+            Some(records)
+        };
         self.save();
-        Ok(())
+        Ok(repaired)
     }
 
     /// Sends all records that were stored before. Returns how many the store lacked.

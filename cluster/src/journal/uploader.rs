@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster_core::entity::Change;
 use cluster_core::origin::{NodeKey, Origin};
 use cluster_store::{
     CellCursor, CellLoadOptions, LoadedCells, Store, StoreError, UsageLog, UsageRecord, WriteError,
@@ -517,10 +518,38 @@ impl SegmentUploader {
     fn check_for_loss(&mut self) -> Result<(), StoreError> {
         match (&mut self.loss_detector, self.store.postgres()) {
             (Some(detector), Some(store)) => {
-                detector.check(store, &self.backlog, self.maintenance.in_cluster)
+                let repaired = detector.check(store, &self.backlog, self.maintenance.in_cluster)?;
+                if let Some(records) = repaired
+                    && let Err(error) = self.audit_repair(records)
+                {
+                    tracing::warn!(%error, "cannot note in the audit log that usage was written back");
+                }
+                Ok(())
             }
             _ => self.store.check(),
         }
+    }
+
+    fn audit_repair(&self, records: u64) -> Result<(), StoreError> {
+        let Some((entities, now)) = self
+            .maintenance
+            .entities
+            .as_ref()
+            .zip(self.store.server_time()?)
+        else {
+            return Ok(());
+        };
+        let written = serde_json::json!({"records": records, "node_key": self.node.to_string()});
+        entities.record(&Change {
+            at: now.clock,
+            actor: "tyr".to_owned(),
+            peer: String::new(),
+            action: "restore".to_owned(),
+            kind: "usage".to_owned(),
+            name: records.to_string(),
+            before: None,
+            after: Some(written.to_string()),
+        })
     }
 
     fn store_mark(&mut self) -> Result<(), StoreError> {
@@ -578,6 +607,9 @@ impl SegmentUploader {
             Ok(false) => {}
             Ok(true) => {
                 tracing::info!("the old process has exited and its usage is in the store");
+                if let Some(detector) = &mut self.loss_detector {
+                    detector.watch_predecessor(takeover.predecessor());
+                }
                 self.takeover = None;
                 // In a cluster nothing has added the old process's usage to the local copy, so the
                 // copy is rewritten from the store.

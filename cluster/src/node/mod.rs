@@ -2,8 +2,10 @@
 
 mod joining;
 mod last_cells;
+mod liveness;
 mod marks;
 mod open_store;
+mod owner;
 mod predecessor;
 mod startup;
 mod task_lock;
@@ -20,13 +22,14 @@ use policy::{Cell, Clock, CounterTable, Timestamp};
 use self::joining::{ClusterJoin, ClusterJoinContext};
 pub use self::marks::Marks;
 pub use self::open_store::{StandaloneStore, copy_store, open_store};
+use self::owner::Owner;
 pub use self::predecessor::Predecessor;
 use self::startup::{InitialCells, OpenedStore};
 pub use self::task_lock::TaskLock;
-use crate::data_dir::{DataDir, LockMode};
+use crate::data_dir::{DataDir, LockMode, has_had_node};
 use crate::driver::ClusterHandle;
 use crate::driver::Driver;
-use crate::entity_log::{EntityLog, KeepAfterRestore, keep_ended_access};
+use crate::entity_log::{EntityLog, KeepAfterRestore};
 use crate::error::StartError;
 use crate::journal::{Journal, JournalLimits, Recorder, StoreRecovery};
 use crate::retention::Purger;
@@ -43,8 +46,7 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// The key that signs the rows of the audit log.
     pub audit: AuditKey,
-    /// Selects the entity changes that are written back at the start, if Postgres was restored from a backup
-    /// while this node was stopped.
+    /// Selects the entity changes that are written back even after an operator has accepted a dump of Postgres.
     pub keep_after_restore: KeepAfterRestore,
     /// The cluster to join; needs Postgres.
     pub cluster: Option<ClusterConfig>,
@@ -104,24 +106,24 @@ pub fn start(config: NodeConfig, clock: Arc<dyn Clock>) -> Result<Node, StartErr
     } else {
         LockMode::Exclusive
     };
+    let is_new = !has_had_node(&config.data_dir);
     let mut data_dir = DataDir::open(&config.data_dir, clock.now(), lock_mode)?;
     let opened = config.store.open_for(&data_dir, joining.is_some())?;
+    let cluster = joining.as_ref().map(|joining| &joining.config);
+    let owner = (!opened.is_local())
+        .then(|| Owner::check(&data_dir, &opened, cluster, is_new))
+        .transpose()?;
     if joining.is_some() {
         follow_known_runs(&mut data_dir, &*opened.store)?;
     }
-    if !opened.is_local() && opened.outage.is_none() && data_dir.predecessor().is_none() {
-        keep_ended_access(
-            &*opened.store,
-            &config.audit,
-            data_dir.path(),
-            config.keep_after_restore,
-        )
-        .map_err(StartError::Store)?;
+    if let Some(owner) = owner {
+        owner.save(&data_dir);
     }
     start_with(
         data_dir,
         opened,
         config.audit,
+        config.keep_after_restore,
         config.counters,
         clock,
         joining,
@@ -132,6 +134,7 @@ fn start_with(
     data_dir: DataDir,
     opened: OpenedStore,
     audit: AuditKey,
+    keep: KeepAfterRestore,
     counters: Arc<CounterTable>,
     clock: Arc<dyn Clock>,
     joining: Option<ClusterJoin>,
@@ -141,7 +144,7 @@ fn start_with(
     let status = Arc::new(NodeStatus::of_node(counters, opened.is_local()));
     status.set_taking_over(beside);
     status.note_store(opened.outage.as_ref());
-    let entities = opened.entities(audit, data_dir.path())?;
+    let entities = opened.entities(audit, keep, data_dir.path())?;
     let tasks = opened.maintenance(&entities, joining.is_some());
     let recovery = tasks.recovery.clone();
     let (store, counter_log, empty) = (opened.store, opened.counter_log, opened.empty);

@@ -11,8 +11,8 @@ use cluster_store::{
     PostgresConfig, PostgresStore, SqliteSnapshot, Store, StoreCopySummary, StoreError, WriteError,
 };
 
-use super::StoreConfig;
-use crate::entity_log::{log_audit_row, read_entities};
+use super::{StoreConfig, liveness};
+use crate::entity_log::{accept_dump, log_audit_row, read_entities};
 use crate::error::StartError;
 
 /// A store that is open without a running node. Its methods block.
@@ -60,6 +60,17 @@ impl StandaloneStore {
         let written = self.store.write_entities(writes, change, key)?;
         log_audit_row(&written.row);
         Ok(written.entities)
+    }
+
+    /// Returns true if a node runs on this Postgres database. Blocks for some seconds if one has run lately.
+    pub fn has_running_node(&self) -> Result<bool, StoreError> {
+        liveness::is_any_running(&*self.store, |_| true, liveness::RENEWED_WITHIN)
+    }
+
+    /// Marks the state of a restored Postgres database as wanted. Nodes then write back only the later changes
+    /// that have ended access, and their usage.
+    pub fn accept_dump(&self, change: &Change, key: &AuditKey) -> Result<(), WriteError> {
+        accept_dump(&*self.store, change, key)
     }
 
     /// Stores the audit row of a change that wrote no entities.

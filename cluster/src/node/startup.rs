@@ -15,7 +15,7 @@ use policy::{Cell, CounterId, Timestamp};
 use super::StoreConfig;
 use crate::counter_log::{CounterLog, CounterLogContents};
 use crate::data_dir::DataDir;
-use crate::entity_log::{EntityLog, LastGoodFile};
+use crate::entity_log::{EntityLog, KeepAfterRestore, LastGoodFile};
 use crate::error::{StartError, file_error};
 use crate::journal::{StoreMaintenance, StoreRecovery};
 
@@ -96,24 +96,29 @@ impl OpenedStore {
     }
 
     /// Loads the entities from the store, or from the local copy.
-    pub(super) fn entities(&self, key: AuditKey, data_dir: &Path) -> Result<EntityLog, StartError> {
+    pub(super) fn entities(
+        &self,
+        key: AuditKey,
+        keep: KeepAfterRestore,
+        data_dir: &Path,
+    ) -> Result<EntityLog, StartError> {
         let store = Arc::clone(&self.store);
         match &self.outage {
-            None => EntityLog::open(store, key, data_dir),
+            None => EntityLog::open(store, key, keep, data_dir),
             Some(reason) if self.empty => {
                 tracing::warn!(
                     reason,
                     "starting without the store and without data of an earlier run; \
                      the node is not ready until another node sends its data"
                 );
-                EntityLog::open_last_good(store, key, data_dir)
+                EntityLog::open_last_good(store, key, keep, data_dir)
             }
             Some(reason) => {
                 tracing::warn!(
                     reason,
                     "starting without the store, from the local copies in data_dir"
                 );
-                EntityLog::open_last_good(store, key, data_dir)
+                EntityLog::open_last_good(store, key, keep, data_dir)
             }
         }
     }

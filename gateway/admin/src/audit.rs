@@ -16,6 +16,7 @@ use axum::extract::State;
 use gateway_config::EntityKind;
 use gateway_config::difference::FURTHER_CHANGES;
 use gateway_config::file::GlobalLimits;
+use gateway_config::index::RecordKind;
 use gateway_net::clock;
 use policy::Timestamp;
 use schemars::JsonSchema;
@@ -81,14 +82,15 @@ pub struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Returns the entities that an apply, a rollback or a reload has changed. The audit row of these
-    /// actions lists changed fields by paths such as `teams[search].budgets[0].limit_usd`.
+    /// Returns the entities that an apply, a rollback, a reload or a restore has changed. The audit row of a
+    /// restore lists them like `team/search`. The others list changed fields by paths such as
+    /// `teams[search].budgets[0].limit_usd`.
     pub fn entities(&self) -> impl Iterator<Item = (EntityKind, &str)> {
         let fields = self
             .after
             .as_ref()
             .and_then(Value::as_object)
-            .filter(|_| matches!(&*self.action, "apply" | "rollback" | "reload"));
+            .filter(|_| matches!(&*self.action, "apply" | "rollback" | "reload" | "restore"));
         let further = fields
             .and_then(|it| it.get(FURTHER_CHANGES)?.as_array())
             .into_iter()
@@ -98,7 +100,15 @@ impl AuditedChange {
             .flat_map(|it| it.keys().map(String::as_str));
         paths
             .chain(further.filter_map(Value::as_str))
-            .filter_map(entity_at)
+            .filter_map(|path| entity_at(path).or_else(|| restored_entity(path)))
+    }
+}
+
+fn restored_entity(path: &str) -> Option<(EntityKind, &str)> {
+    let (kind, name) = path.split_once('/')?;
+    match RecordKind::from_store_word(kind)? {
+        RecordKind::Entity(kind) => Some((kind, name)),
+        _ => None,
     }
 }
 

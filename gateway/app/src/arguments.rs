@@ -83,7 +83,7 @@ pub(crate) enum Command {
     RotateKeys(ConfArgs),
     /// Check the SQLite database and copy it to a file; the node may keep running.
     Backup(commands::BackupArgs),
-    /// Restore a stopped node's SQLite database from a backup; keeps later revocations and usage.
+    /// Restore a SQLite backup, or accept a dump of Postgres; keeps later revocations and usage.
     Restore(commands::RestoreArgs),
     /// Migrate the store's schema, or copy a SQLite store to Postgres.
     Migrate {

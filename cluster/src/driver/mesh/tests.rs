@@ -53,7 +53,13 @@ pub(in crate::driver) fn parts(
     let store: Arc<dyn Store> = Arc::new(store.clone());
     let clock = Arc::new(ClusterClock::new(Arc::new(ManualClock::new(NOW))));
     let me = origin(node, 1);
-    let entities = EntityLog::open(Arc::clone(&store), AuditKey::keyless(), dir.path()).unwrap();
+    let entities = EntityLog::open(
+        Arc::clone(&store),
+        AuditKey::keyless(),
+        |_, _| None,
+        dir.path(),
+    )
+    .unwrap();
     let (replies, answers) = mpsc::channel(64);
     let keys = keys_of(&config).unwrap();
     let counters = Arc::new(CounterTable::tracking());

@@ -30,7 +30,8 @@ impl Bench {
         let dir = tempfile::tempdir().unwrap();
         let shared = Arc::new(store.clone());
         Self {
-            entities: EntityLog::open(shared, AuditKey::keyless(), dir.path()).unwrap(),
+            entities: EntityLog::open(shared, AuditKey::keyless(), |_, _| None, dir.path())
+                .unwrap(),
             store,
             status: Arc::new(NodeStatus::new()),
             clock: Arc::default(),

@@ -142,6 +142,21 @@ impl LastGoodFile {
         Ok(self.without_entities()?.seen)
     }
 
+    /// Returns the entities that were written with this revision, without parsing the others.
+    pub(crate) fn changed_in(&self, revision: u64) -> io::Result<Vec<Entity>> {
+        let _lock = self.lock()?;
+        let (field, mut entities) = (format!(r#""revision":{revision},"#), Vec::new());
+        self.each(
+            |line| str::from_utf8(line).is_ok_and(|line| line.contains(&field)),
+            |line| {
+                if let LastGoodLine::Entity(entity) = line {
+                    entities.push(entity);
+                }
+            },
+        )?;
+        Ok(entities)
+    }
+
     /// Appends all lines or none. Returns once they are durable.
     pub(crate) fn append(&self, lines: &[LastGoodLine]) -> io::Result<()> {
         let mut bytes = Vec::new();

@@ -1,15 +1,15 @@
-//! The database is restored to an earlier state while nodes run.
+//! The database is restored to an earlier state while nodes run or while they are stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_core::entity::Expect;
+use cluster_core::entity::{Entity, EntityWrite, Expect};
 use cluster_store::audit::AuditKey;
 use cluster_store::testing::{change, entity_write};
 use cluster_store::{PostgresConfig, PostgresStore, REVISION_GAP, Store};
 
-use crate::entity_log::EntityLog;
+use crate::entity_log::{EntityLog, accept_dump};
 use crate::testing::postgres::{self, Postgres};
 use crate::testing::within;
 
@@ -26,12 +26,19 @@ fn config(server: &Postgres, database: &str) -> PostgresConfig {
     PostgresConfig::from_url(&server.url(database)).unwrap()
 }
 
+fn keep_deletions(_: Option<&str>, later: &Entity) -> Option<EntityWrite> {
+    later
+        .body
+        .is_none()
+        .then(|| entity_write(&later.name, Expect::Any, None))
+}
+
 /// The entity logs of nodes with one database, and their folders.
 fn nodes<const N: usize>(config: &PostgresConfig) -> ([tempfile::TempDir; N], [EntityLog; N]) {
     let dirs = [(); N].map(|()| tempfile::tempdir().unwrap());
     let logs = dirs.each_ref().map(|dir| {
         let store = Arc::new(PostgresStore::open(config).unwrap());
-        EntityLog::open(store, AuditKey::keyless(), dir.path()).unwrap()
+        EntityLog::open(store, AuditKey::keyless(), keep_deletions, dir.path()).unwrap()
     });
     (dirs, logs)
 }
@@ -196,43 +203,117 @@ fn a_second_restore_does_not_bring_a_deleted_entity_back() {
     }
 }
 
-#[test]
-fn each_node_that_starts_after_a_restore_writes_back_only_what_is_kept() {
-    let server = postgres::shared();
-    let database = server.database();
-    let config = config(server, &database);
-    let (dirs, [early, late]) = nodes::<2>(&config);
-    put(&late, "first", Some("1"));
-    put(&late, "second", Some("1"));
-    server.admin(&database, SAVE);
-    put(&late, "first", None);
-    poll_all(&early);
-    put(&late, "second", None);
-    put(&late, "undone", Some("1"));
-    drop((early, late));
-    server.admin(&database, PUT_BACK);
+/// Two stopped nodes, which know different changes that their restored database lacks.
+struct Restored {
+    database: String,
+    store: Arc<PostgresStore>,
+    dirs: [tempfile::TempDir; 2],
+}
 
-    let store = Arc::new(PostgresStore::open(&config).unwrap());
-    let keep_deletions: crate::KeepAfterRestore = |_, later| {
-        later
-            .body
-            .is_none()
-            .then(|| cluster_core::entity::EntityWrite {
-                kind: later.kind.clone(),
-                name: later.name.clone(),
-                expect: cluster_core::entity::Expect::Any,
-                body: None,
-                changed_at: Some(later.changed_at),
-            })
-    };
-    for (dir, expected) in dirs.iter().zip([&["second"][..], &[]]) {
-        let key = AuditKey::keyless();
-        crate::entity_log::keep_ended_access(&*store, &key, dir.path(), keep_deletions).unwrap();
-        let log = EntityLog::open(store.clone(), key, dir.path()).unwrap();
-        assert_eq!(
-            Vec::from_iter(log.loaded().into_iter().map(|it| it.name)),
-            expected
-        );
+impl Restored {
+    fn new() -> Self {
+        let server = postgres::shared();
+        let database = server.database();
+        let config = config(server, &database);
+        let (dirs, [early, late]) = nodes::<2>(&config);
+        for name in ["first", "second", "edited"] {
+            put(&late, name, Some("1"));
+        }
+        server.admin(&database, SAVE);
+        put(&late, "first", None);
+        put(&late, "edited", Some("2"));
+        poll_all(&early);
+        put(&late, "second", None);
+        put(&late, "edited", Some("3"));
+        put(&late, "made", Some("1"));
+        server.admin(&database, PUT_BACK);
+        let store = Arc::new(PostgresStore::open(&config).unwrap());
+        Self {
+            database,
+            store,
+            dirs,
+        }
+    }
+
+    /// Starts a node, and returns its entities as `name=body`.
+    fn start(&self, node: usize) -> Vec<String> {
+        let (store, dir) = (self.store.clone(), self.dirs[node].path());
+        let log = EntityLog::open(store, AuditKey::keyless(), keep_deletions, dir).unwrap();
         assert_eq!(poll_all(&log), []);
+        let loaded = log
+            .loaded()
+            .into_iter()
+            .filter(|entity| entity.kind != crate::ACCEPTED_DUMP_KIND);
+        let mut loaded = Vec::from_iter(
+            loaded.map(|entity| format!("{}={}", entity.name, entity.body.unwrap())),
+        );
+        loaded.sort();
+        loaded
+    }
+
+    fn accept(&self) {
+        accept_dump(&*self.store, &change("dump"), &AuditKey::keyless()).unwrap();
+    }
+}
+
+#[test]
+fn each_node_that_starts_after_a_restore_writes_back_what_it_knows() {
+    let restored = Restored::new();
+    assert_eq!(restored.start(0), ["edited=2", "second=1"]);
+    assert_eq!(restored.start(1), ["edited=3", "made=1"]);
+    assert_eq!(restored.start(0), ["edited=3", "made=1"]);
+    let rows = restored.store.audit_rows(0, 100).unwrap();
+    let listed = rows.last().unwrap().change.after.clone().unwrap();
+    for change in [r#"/second":"deleted""#, r#"/made":"written""#] {
+        assert!(listed.contains(change), "{listed}");
+    }
+}
+
+#[test]
+fn a_start_notices_a_restore_after_a_new_node_has_used_the_lost_revisions() {
+    let restored = Restored::new();
+    let (_dir, [new]) = nodes(&config(postgres::shared(), &restored.database));
+    put(&new, "edited", Some("4"));
+    for _ in 0..9 {
+        put(&new, "other", Some("1"));
+    }
+    assert_eq!(restored.start(1), ["edited=4", "made=1", "other=1"]);
+}
+
+#[test]
+fn an_accepted_dump_undoes_all_but_what_is_kept_and_only_once() {
+    let restored = Restored::new();
+    restored.accept();
+    assert_eq!(restored.start(0), ["edited=1", "second=1"]);
+
+    // The next restore loses the mark too. It returns before the node that has missed both restores.
+    let (store, dir) = (restored.store.clone(), restored.dirs[0].path());
+    let running = EntityLog::open(store, AuditKey::keyless(), keep_deletions, dir).unwrap();
+    put(&running, "later", Some("1"));
+    postgres::shared().admin(&restored.database, PUT_BACK);
+    assert_eq!(restored.start(0), ["edited=1", "later=1", "second=1"]);
+    assert_eq!(restored.start(1), ["edited=1", "later=1"]);
+}
+
+#[test]
+fn a_node_that_started_without_the_store_follows_an_accepted_dump() {
+    for is_offered in [false, true] {
+        let restored = Restored::new();
+        restored.accept();
+        restored.start(0);
+        let (store, dir) = (restored.store.clone(), restored.dirs[1].path());
+        let log =
+            EntityLog::open_last_good(store, AuditKey::keyless(), keep_deletions, dir).unwrap();
+        if is_offered {
+            let after = log.revision();
+            assert!(log.offer(after, log.since(after).unwrap()));
+        }
+        let changes = poll_all(&log);
+        assert!(changes.contains(&("made".into(), None)), "{changes:?}");
+        assert!(
+            changes.contains(&("edited".into(), Some("1".into()))),
+            "{changes:?}"
+        );
+        assert_eq!(restored.start(0), ["edited=1"]);
     }
 }

@@ -28,13 +28,19 @@ impl Bench {
 
     fn open(&self, node: usize) -> EntityLog {
         let store = Arc::new(self.store.clone());
-        EntityLog::open(store, AuditKey::keyless(), self.dirs[node].path()).unwrap()
+        EntityLog::open(
+            store,
+            AuditKey::keyless(),
+            |_, _| None,
+            self.dirs[node].path(),
+        )
+        .unwrap()
     }
 
     fn open_last_good(&self, node: usize) -> EntityLog {
         let store = Arc::new(self.store.clone());
         let key = AuditKey::keyless();
-        EntityLog::open_last_good(store, key, self.dirs[node].path()).unwrap()
+        EntityLog::open_last_good(store, key, |_, _| None, self.dirs[node].path()).unwrap()
     }
 
     /// Returns the names in the audit log, after its verification.

@@ -182,7 +182,8 @@ fn a_peer_is_told_page_by_page_with_and_without_the_store() {
     // A third node without the store receives everything from them.
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(bench.store.clone());
-    let third = EntityLog::open_last_good(store, AuditKey::keyless(), dir.path()).unwrap();
+    let third =
+        EntityLog::open_last_good(store, AuditKey::keyless(), |_, _| None, dir.path()).unwrap();
     let mut learnt = Vec::new();
     loop {
         let after = third.revision();

@@ -236,6 +236,7 @@ fn a_waiting_revocation_is_brought_without_being_asked() {
             data_dir,
             opened,
             AuditKey::keyless(),
+            |_, _| None,
             Arc::default(),
             clock(1),
             None,

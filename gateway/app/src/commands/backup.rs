@@ -1,4 +1,4 @@
-//! `tyr backup FILE` and `tyr restore FILE`, for a SQLite store.
+//! `tyr backup FILE` and `tyr restore FILE`, for a SQLite store, and `tyr restore --accept-dump` for Postgres.
 
 use std::path::{Path, PathBuf};
 
@@ -23,13 +23,17 @@ pub(crate) struct BackupArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
     /// A backup, or the snapshot from before a migration.
-    file: PathBuf,
+    #[arg(required_unless_present = "accept_dump")]
+    file: Option<PathBuf>,
     /// One YAML file, or a directory whose `*.yaml` files are merged.
     #[arg(long, default_value_os_t = usual_configuration())]
     conf: PathBuf,
     /// Also restore keys and admin tokens deleted since the backup. Revoked ones stay revoked.
     #[arg(long)]
     undelete: bool,
+    /// For Postgres: keep stopped nodes from writing back the changes that a restored dump lacks.
+    #[arg(long, conflicts_with_all = ["file", "undelete"])]
+    accept_dump: bool,
 }
 
 /// Copies the database, even while its node runs.
@@ -53,34 +57,69 @@ pub(crate) fn backup(arguments: &BackupArgs) -> Result<String, CommandError> {
     ))
 }
 
-/// Replaces the database of a stopped node.
 pub(crate) fn restore(arguments: &RestoreArgs) -> Result<String, CommandError> {
+    match &arguments.file {
+        Some(file) if !arguments.accept_dump => restore_sqlite(file, arguments),
+        _ => accept_dump(&arguments.conf),
+    }
+}
+
+/// Marks a restored Postgres database, so that the nodes let it undo the changes since the dump.
+fn accept_dump(conf: &Path) -> Result<String, CommandError> {
+    let (config, ring) = settings(conf)?;
+    if let StoreConfig::Sqlite { .. } = config {
+        return Err(CommandError::Settings(
+            "--accept-dump is for Postgres; for SQLite, run `tyr restore FILE`".to_owned(),
+        ));
+    }
+    let store = cluster::open_store(&config)?;
+    if store.has_running_node()? {
+        return Err(CommandError::CheckFailed(
+            "a node runs on this database, and writes back what the dump lacks: stop all nodes, \
+             restore the dump again, and repeat this command"
+                .to_owned(),
+        ));
+    }
+    store
+        .accept_dump(&audit_row("accept_dump", String::new()), &audit_key(&ring))
+        .map_err(|error| CommandError::CheckFailed(format!("cannot accept the dump: {error}")))?;
+    Ok("accepted the database as it is: start the nodes now\n\
+        they write back only revocations, rotations and deletions of keys, and usage\n"
+        .to_owned())
+}
+
+fn audit_row(action: &str, name: String) -> Change {
+    Change {
+        at: SystemClock.now(),
+        actor: "tyr restore".to_owned(),
+        peer: "command line".to_owned(),
+        action: action.to_owned(),
+        kind: "store".to_owned(),
+        name,
+        before: None,
+        after: None,
+    }
+}
+
+/// Replaces the database of a stopped node.
+fn restore_sqlite(file: &Path, arguments: &RestoreArgs) -> Result<String, CommandError> {
     let (store, ring) = settings(&arguments.conf)?;
     let document = gateway_config::load(&arguments.conf).map_err(CommandError::Configuration)?;
     let data_dir = Environment::of_process()
         .secret(&document.file.server.data_dir.0)
         .map_err(CommandError::CheckFailed)?;
     let restore = Restore {
-        backup: &arguments.file,
+        backup: file,
         database: sqlite_path(&store)?,
         data_dir: Path::new(&data_dir),
-        change: Change {
-            at: SystemClock.now(),
-            actor: "tyr restore".to_owned(),
-            peer: "command line".to_owned(),
-            action: "restore".to_owned(),
-            kind: "store".to_owned(),
-            name: arguments.file.display().to_string(),
-            before: None,
-            after: None,
-        },
+        change: audit_row("restore", file.display().to_string()),
         audit_key: audit_key(&ring),
         is_from_hub,
     };
     let summary = restore
         .run(|earlier, later| kept_after_restore(earlier, later, arguments.undelete))
         .map_err(|source| CommandError::Restore {
-            file: arguments.file.clone(),
+            file: file.to_owned(),
             source,
         })?;
     warn_of_losses(&summary);
@@ -90,7 +129,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<String, CommandError> {
     let mut text = format!(
         "restored {} from {}\nlater revocations and related changes kept: {}\nlater usage records kept: {}\n",
         database.display(),
-        arguments.file.display(),
+        file.display(),
         summary.kept_changes.unwrap_or(0),
         summary.kept_records,
     );

@@ -182,7 +182,7 @@ fn to_json(entity: &impl Serialize) -> Value {
 
 /// The internal record kinds, which the admin API does not list. Their order must match
 /// `RecordKind::index`.
-static HIDDEN: [(RecordKind, StorageDescriptor); 20] = [
+static HIDDEN: [(RecordKind, StorageDescriptor); 21] = [
     hidden(RecordKind::LimitReset, "limit_reset", Limit),
     hidden(RecordKind::Revocation, cluster::REVOCATION_KIND, Refusal),
     hidden(RecordKind::Holders, "holders", Nothing),
@@ -208,6 +208,11 @@ static HIDDEN: [(RecordKind, StorageDescriptor); 20] = [
     // A node accepts or rejects an apply as a whole, even one that has only keys.
     hidden(RecordKind::ApplyUndo, "apply_undo", Base),
     hidden(RecordKind::Person, "person", Person),
+    hidden(
+        RecordKind::AcceptedDump,
+        cluster::ACCEPTED_DUMP_KIND,
+        Nothing,
+    ),
 ];
 
 const fn hidden(
@@ -432,6 +437,8 @@ pub enum RecordKind {
     ApplyUndo,
     /// Someone who has signed in, with their groups.
     Person,
+    /// The last run of `tyr restore --accept-dump`.
+    AcceptedDump,
 }
 
 impl RecordKind {
@@ -486,6 +493,7 @@ impl RecordKind {
             RecordKind::Apply => EntityKind::ALL.len() + 17,
             RecordKind::ApplyUndo => EntityKind::ALL.len() + 18,
             RecordKind::Person => EntityKind::ALL.len() + 19,
+            RecordKind::AcceptedDump => EntityKind::ALL.len() + 20,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The client side of links: dials other nodes and probes their ports.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cluster_core::codec::FRAME_BYTES;
@@ -19,7 +19,7 @@ use super::io::MeteredStream;
 use super::link::{SendQueue, run};
 use super::{CONNECTION_WINDOW, LinkContext, LinkEvent, PING, SILENCE, STREAM_WINDOW};
 use crate::transport::network::{Network, SingleUseConnector};
-use crate::transport::tls::PeerIdentity;
+use crate::transport::tls::{PeerIdentity, TlsCredentials};
 
 /// Timeout of a port probe.
 const PROBE: Duration = Duration::from_secs(1);
@@ -68,6 +68,28 @@ async fn secured(
     let server = ServerName::try_from(NO_NAME).map_err(io::Error::other)?;
     let counted = MeteredStream::new(stream, links.traffic.clone());
     TlsConnector::from(config).connect(server, counted).await
+}
+
+/// Returns true if the node `name` of this cluster listens at `to`. It only completes the TLS handshake, so
+/// that node sees no link. `local` is the address to connect from.
+pub async fn is_node_at(
+    credentials: &TlsCredentials,
+    local: IpAddr,
+    name: &str,
+    to: SocketAddr,
+) -> bool {
+    let handshake = async {
+        let (config, server) = (
+            credentials.client(name).ok()?,
+            ServerName::try_from(NO_NAME).ok()?,
+        );
+        let stream = Network::Direct(local).connect(to).await.ok()?;
+        TlsConnector::from(config)
+            .connect(server, stream)
+            .await
+            .ok()
+    };
+    matches!(timeout(2 * PROBE, handshake).await, Ok(Some(_)))
 }
 
 fn endpoint() -> Endpoint {

@@ -28,7 +28,7 @@ use cluster_core::message::{Frame, Hello};
 use cluster_core::origin::NodeKey;
 use tokio::sync::mpsc;
 
-pub use self::client::{dial, probe};
+pub use self::client::{dial, is_node_at, probe};
 pub use self::link::{EstablishedLink, LinkSender};
 pub use self::receive_budget::{FRAMES, ReceiveBudget, ReceivePermit};
 pub use self::server::serve;

@@ -85,6 +85,10 @@ fn a_reset_that_is_repeated_after_a_restore_counts_from_zero() {
     }
     let lost = "DELETE FROM entity WHERE kind = 'limit_reset' RETURNING 1";
     assert_eq!(fleet.database.rows(lost), "1");
+    for node in &fleet.nodes {
+        // Otherwise the nodes would write the reset back.
+        std::fs::remove_file(node.folder().join("data/entities.log")).unwrap();
+    }
     fleet.nodes.iter_mut().for_each(Node::launch_again);
     fleet.await_whole();
     reset_and_use(&fleet);

@@ -2,7 +2,8 @@
 
 use serde_json::json;
 
-use crate::backup::{new_key, status};
+use crate::backup::{assert_refused, new_key, status};
+use crate::harness::command::assert_contains;
 use crate::harness::conf::KEY;
 use crate::harness::{Conf, Node, Upstream, eventually};
 use crate::isolated::harness::database::Database;
@@ -10,7 +11,15 @@ use crate::isolated::harness::fleet::{Fleet, Plan, counting};
 
 const LIMIT: &str = "rate_limits: [{requests: 4, every: 1d, enforcement: strict}]";
 
-fn spend_and_restore(nodes: &mut [Node], database: &Database, while_running: bool) {
+#[derive(Clone, Copy, PartialEq)]
+enum Restore {
+    WhileRunning,
+    WhileStopped,
+    /// While the nodes are stopped, and with `tyr restore --accept-dump`.
+    Accepted,
+}
+
+fn spend_and_restore(nodes: &mut [Node], database: &Database, restore: Restore) {
     let await_records = |count| {
         eventually("the records are stored", || {
             (database.usage().records == count).then_some(())
@@ -23,6 +32,7 @@ fn spend_and_restore(nodes: &mut [Node], database: &Database, while_running: boo
     for node in nodes.iter().cycle().take(3) {
         assert_eq!(status(node, KEY), 200);
     }
+    new_key(&nodes[0], "later");
     nodes[0].call(
         "POST",
         "/api/virtual-keys/leaked/rotate",
@@ -31,13 +41,16 @@ fn spend_and_restore(nodes: &mut [Node], database: &Database, while_running: boo
     nodes[0].admin("DELETE", "/api/virtual-keys/deleted");
     await_records(4);
     assert_eq!(nodes[0].shown("/api/usage/summary")["complete"], true);
-    if while_running {
+    if restore == Restore::WhileRunning {
         database.restore();
         await_records(4);
     }
     nodes.iter_mut().for_each(Node::interrupt);
-    if !while_running {
+    if restore != Restore::WhileRunning {
         database.restore();
+    }
+    if restore == Restore::Accepted {
+        nodes[0].printed("restore --accept-dump");
     }
     nodes.iter_mut().for_each(Node::launch_again);
     for node in &*nodes {
@@ -46,7 +59,17 @@ fn spend_and_restore(nodes: &mut [Node], database: &Database, while_running: boo
             [KEY, &leaked, &deleted].map(|key| status(node, key)),
             [429, 401, 401]
         );
+        let is_undone = restore == Restore::Accepted;
+        assert_eq!(
+            node.admin("GET", "/api/virtual-keys/later").status() == 404,
+            is_undone
+        );
     }
+    let audit = nodes[0].printed("audit list --action restore");
+    assert_contains(
+        &audit,
+        &["virtual-keys/leaked", "virtual-keys/later", "usage"],
+    );
     await_records(4);
     eventually("the report is complete", || {
         let report = nodes[0].shown("/api/usage/summary");
@@ -56,19 +79,35 @@ fn spend_and_restore(nodes: &mut [Node], database: &Database, while_running: boo
 
 #[test]
 fn a_single_node_keeps_records_spent_limits_and_ended_keys() {
-    for while_running in [false, true] {
+    for restore in [
+        Restore::WhileRunning,
+        Restore::WhileStopped,
+        Restore::Accepted,
+    ] {
         let (upstream, database) = (Upstream::chat(), Database::start());
         let conf = database.store_of(counting(Conf::for_upstream(upstream.address), LIMIT));
-        spend_and_restore(&mut [Node::start(&conf)], &database, while_running);
+        spend_and_restore(&mut [Node::start(&conf)], &database, restore);
     }
 }
 
 #[test]
 fn a_cluster_keeps_records_spent_limits_and_ended_keys() {
-    for while_running in [false, true] {
+    for restore in [
+        Restore::WhileRunning,
+        Restore::WhileStopped,
+        Restore::Accepted,
+    ] {
         let mut fleet = Fleet::start(2, Plan::limited(LIMIT));
-        spend_and_restore(&mut fleet.nodes, &fleet.database, while_running);
+        spend_and_restore(&mut fleet.nodes, &fleet.database, restore);
     }
+}
+
+#[test]
+fn a_dump_cannot_be_accepted_beside_a_running_node() {
+    let (upstream, database) = (Upstream::chat(), Database::start());
+    let node = Node::start(&database.store_of(Conf::for_upstream(upstream.address)));
+    assert_refused(&node, "restore --accept-dump", "stop all nodes");
+    assert_eq!(database.rows("SELECT count(*) FROM entity"), "0");
 }
 
 /// Returns a stopped node, whose database has a backup from before a request of the end user `ann`.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod canary;
+mod copies;
 mod degraded;
 mod hosts;
 mod key_names;
