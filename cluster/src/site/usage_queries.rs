@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use policy::{ClaimNeed, ClaimOutcome, Counter, CounterTable};
+use policy::{ClaimOutcome, Counter, CounterTable};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -51,15 +51,14 @@ pub(super) struct UsageQueries {
 }
 
 impl Site {
-    /// Waits until the counters of `needs` have the fleet's usage. All waits of one admission share
+    /// Waits until these counters have the fleet's usage. All waits of one admission share
     /// `deadline`, which the first one sets. Cancel safe.
     pub async fn query_usage(
         &self,
-        needs: &[ClaimNeed],
+        counters: Vec<Arc<str>>,
         deadline: &mut Option<Instant>,
     ) -> ClaimOutcome {
         let deadline = *deadline.get_or_insert_with(|| Instant::now() + MAX_WAIT);
-        let counters = needs.iter().map(|need| Arc::clone(&need.counter)).collect();
         let (waker, woken) = oneshot::channel();
         // If the queue is full or closed, the waker is dropped, which ends the wait at once.
         let _ = self.usage_waiters.try_send(UsageWaiter { counters, waker });

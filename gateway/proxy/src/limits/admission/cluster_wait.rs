@@ -77,6 +77,13 @@ impl<'a> ClusterWait<'a> {
         } else {
             Box::pin(client.wait(needs.clone(), left)).await
         };
+        // A denial does not tell a site whether the budget is spent or only reserved. Without the fleet's
+        // usage, the request would wait in the queue for reservations that do not exist.
+        let is_used_up = granted.as_ref().is_err_and(|denial| denial.cause.is_none());
+        if is_used_up && let Some(site) = &self.services.site {
+            let counters = vec![shortfall.missing.counter.to_string().into()];
+            Box::pin(site.query_usage(counters, &mut self.claim_deadline)).await;
+        }
         match granted {
             Ok(ticket) => (self.lease_ticket, self.lease_needs) = (Some(ticket), needs),
             Err(denial) => self.state.leases.add(shortfall.missing.counter, denial),
@@ -86,7 +93,8 @@ impl<'a> ClusterWait<'a> {
 
     async fn wait_for_claim(&mut self, needs: Vec<ClaimNeed>) {
         if let Some(site) = &self.services.site {
-            let outcome = site.query_usage(&needs, &mut self.claim_deadline).await;
+            let counters = needs.iter().map(|need| need.counter.clone()).collect();
+            let outcome = site.query_usage(counters, &mut self.claim_deadline).await;
             return self.state.claims.record(needs, outcome);
         }
         let Some(client) = &self.services.claims else {

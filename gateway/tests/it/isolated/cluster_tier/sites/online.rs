@@ -139,28 +139,45 @@ fn a_site_applies_access_profiles_and_guardrails() {
 }
 
 #[test]
-fn a_burst_does_not_spend_what_the_hub_has_spent() {
+fn a_strict_budget_that_the_hub_has_spent_refuses_for_good() {
+    let (_hub, site) = site_after_spend_of_ann("strict");
+    let refusal = site.ask(&of_user("ann", 25));
+    assert_eq!(refusal.header("x-should-retry"), Some("false"));
+}
+
+fn of_user(user: &str, cents: u64) -> Ask {
+    request(KEY, "cent", cents).header("x-tyr-user", user)
+}
+
+/// Each end user has a budget of a dollar, and `ann` has spent hers at the hub.
+fn site_after_spend_of_ann(enforcement: &str) -> (Hub, Node) {
     let hub = Hub::start(1);
-    let users = json!({"trusted_from": ["*"], "budgets": [{"limit_usd": 1, "every": "1Y"}]});
+    let budget = json!({"limit_usd": 1, "every": "1Y", "enforcement": enforcement});
+    let users = json!({"trusted_from": ["*"], "budgets": [budget]});
     let mut conf = hub.fleet.conf_of(0);
     let governance = format!("governance: {{users: {users}, ");
     conf.more = conf.more.replace("governance: {", &governance);
     hub.node().write_conf(&conf);
     assert_eq!(hub.node().admin("POST", "/api/reload").status(), 200);
     let site = hub.site(20, "");
-    let of = |user, cents| request(KEY, "cent", cents).header("x-tyr-user", user);
-    assert_eq!(hub.node().ask(&of("ann", 100)).status(), 200);
+    assert_eq!(hub.node().ask(&of_user("ann", 100)).status(), 200);
     eventually("the store has the spend", || {
         (hub.fleet.database.usage().records == 1).then_some(())
     });
+    (hub, site)
+}
+
+#[test]
+fn a_burst_does_not_spend_what_the_hub_has_spent() {
+    let (hub, site) = site_after_spend_of_ann("eventual");
     let served = |user| {
-        let heard = Pressure::start(&[site.data; 8], &of(user, 25), Duration::ZERO).after(16);
+        let heard = Pressure::start(&[site.data; 8], &of_user(user, 25), Duration::ZERO).after(16);
         count(&heard, 200)
     };
     assert_eq!([served("ann"), served("bob")], [0, 4]);
 
     // A silent link delays a request only briefly.
     hub.cable.set(State::Cut);
-    assert_eq!(site.ask(&of("cy", 25)).status(), 200);
+    assert_eq!(site.ask(&of_user("cy", 25)).status(), 200);
     assert_eq!(site.shown("/readyz")["degraded"], json!([]));
 }
