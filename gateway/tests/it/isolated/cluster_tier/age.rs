@@ -35,7 +35,9 @@ fn the_cells_of_5_000_starts_become_totals_that_still_count() {
         assert!(is_folded.is_some(), "{}", node.process.log());
     }
     let rows = "SELECT count(*) < 5 FROM origin UNION SELECT count(*) < 20 FROM counter_cells";
-    assert_eq!(fleet.database.rows(rows), "t");
+    eventually("the store has folded them", || {
+        (fleet.database.rows(rows) == "t").then_some(())
+    });
 }
 
 #[test]
