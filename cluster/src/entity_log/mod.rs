@@ -93,8 +93,7 @@ impl EntityLog {
         let last_good = LastGoodFile::new(data_dir);
         // For SQLite, `tyr restore` has already decided which changes stay.
         if store.postgres().is_some() {
-            restored::repair_at_start(&*store, &key, &last_good, keep)
-                .map_err(StartError::Store)?;
+            restored::repair_at_start(&store, &key, &last_good, keep).map_err(StartError::Store)?;
         }
         let loaded = read_entities(&*store).map_err(StartError::Store)?;
         let mut seen = EntityReadProgress {

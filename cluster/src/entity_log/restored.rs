@@ -17,15 +17,17 @@
 //! in revisions 101 to 120. A node that had seen only revision 110 notices the jump and compares too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cluster_core::entity::{Change, Entity, EntityWrite, Expect, REVOCATION_KIND};
 use cluster_store::audit::AuditKey;
-use cluster_store::{REVISION_GAP, Store, StoreError, WriteError};
+use cluster_store::{ContentStore, REVISION_GAP, Store, StoreError, UsageLog, WriteError};
 use policy::Timestamp;
 
 use crate::entity_log::{
     EntityLog, EntityReadProgress, LastGoodContents, LastGoodFile, log_audit_row, read_entities,
 };
+use crate::user_erasure::UserErasure;
 
 /// The kind of the entity that marks the last accepted dump. Its body is the revision of that moment. As an
 /// entity, it is itself written back after a later restore.
@@ -72,7 +74,7 @@ fn raise_revision(store: &dyn Store) -> Result<u64, StoreError> {
 /// Writes back what the store has lost since the last-good file was written. It also raises the store's
 /// revision, so that the other nodes notice the restore.
 pub(super) fn repair_at_start(
-    store: &dyn Store,
+    store: &Arc<dyn Store>,
     key: &AuditKey,
     last_good: &LastGoodFile,
     keep: KeepAfterRestore,
@@ -94,10 +96,10 @@ pub(super) fn repair_at_start(
     }
     let known = last_good.read().map_err(unreadable)?;
     if !is_noticed {
-        if !has_lost_changes(&known.entities, &stored(store)?) {
+        if !has_lost_changes(&known.entities, &stored(&**store)?) {
             return Ok(());
         }
-        raise_revision(store)?;
+        raise_revision(&**store)?;
     }
     write_back(store, key, |stored| repairs(&known, stored, keep)).map(drop)
 }
@@ -118,14 +120,16 @@ fn unreadable(error: std::io::Error) -> StoreError {
 /// Writes what `select` finds missing in the store. Returns the stored entities and the writes. Several nodes
 /// notice a restore at once, so a node whose write conflicts reads the store and selects again.
 fn write_back(
-    store: &dyn Store,
+    store: &Arc<dyn Store>,
     key: &AuditKey,
     select: impl Fn(&Entities) -> Vec<EntityWrite>,
 ) -> Result<(Entities, Vec<EntityWrite>), StoreError> {
     let now = store.server_time()?.map(|time| time.clock);
     for _ in 0..COMPARISONS_MAX {
-        let stored = stored(store)?;
+        let stored = stored(&**store)?;
         let writes = select(&stored);
+        // This comes first, so that an erasure is still missing, and is tried again, if it fails.
+        repeat_erasures(store, &writes)?;
         let written = writes.chunks(WRITE_AT_ONCE).try_for_each(|some| {
             let change = restore_change(some, now.unwrap_or_default());
             log_audit_row(&store.write_entities(some, &change, key)?.row);
@@ -147,6 +151,19 @@ fn write_back(
     }
     let cause = "other nodes keep changing them";
     Err(StoreError::failed("write lost entities back", cause))
+}
+
+/// Erases the end users whose erasures the store has lost, because its records have their names again.
+fn repeat_erasures(store: &Arc<dyn Store>, lost: &[EntityWrite]) -> Result<(), StoreError> {
+    let erasures = lost.iter().filter(|write| write.kind == UserErasure::KIND);
+    let erasures: Vec<UserErasure> = erasures
+        .filter_map(|write| serde_json::from_str(write.body.as_deref()?).ok())
+        .collect();
+    if erasures.is_empty() {
+        return Ok(());
+    }
+    let content = ContentStore::new(UsageLog::new(Arc::clone(store), Arc::default()));
+    UserErasure::repeat(&erasures, &content)
 }
 
 /// Returns the changes since a backup that a restore must not undo.
@@ -193,7 +210,7 @@ impl EntityLog {
         seen.needs_resync = true;
         let known = self.shared.last_good.read().map_err(unreadable)?;
         let select = |stored: &Entities| repairs(&known, stored, self.shared.keep);
-        let (stored, lost) = write_back(&*self.shared.store, &self.key(), select)?;
+        let (stored, lost) = write_back(&self.shared.store, &self.key(), select)?;
         let known = known.entities;
         let places: BTreeSet<_> = lost
             .iter()
@@ -336,7 +353,8 @@ mod tests {
 
     #[test]
     fn a_node_that_another_one_overtakes_finds_nothing_left_to_write() {
-        let (store, key) = (FlakyStore::default(), AuditKey::keyless());
+        let store: Arc<dyn Store> = Arc::new(FlakyStore::default());
+        let key = AuditKey::keyless();
         let missing = || vec![entity_write("lost", Expect::Absent, Some("{}"))];
         let comparisons = Cell::new(0);
         let select = |stored: &Entities| {

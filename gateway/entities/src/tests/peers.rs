@@ -142,8 +142,8 @@ fn cases() -> Vec<Case> {
         of(RecordKind::Ownership, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Ownership, "n").is_some()),
         of(RecordKind::Apply, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Apply, "n").is_some()),
         of(RecordKind::ApplyUndo, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::ApplyUndo, "n").is_some()),
-        of(RecordKind::AcceptedDump, "n", ["1", "2"], |live| live.entries.stored(RecordKind::AcceptedDump, "n").is_some()),
         of(RecordKind::Person, "n", ["{}", r#"{"a":1}"#], |live| live.entries.stored(RecordKind::Person, "n").is_some()),
+        of(RecordKind::AcceptedDump, "n", ["1", "2"], |live| live.entries.stored(RecordKind::AcceptedDump, "n").is_some()),
     ]
 }
 

@@ -139,6 +139,27 @@ fn records_that_no_node_has_any_more_are_a_gap() {
 }
 
 #[test]
+fn a_restore_does_not_bring_back_the_name_of_an_erased_user() {
+    let database = Database::start();
+    let (_upstream, mut node) = node_after_backup(&database, |node| {
+        crate::export::send(node, "bob", 1);
+        eventually("both records are stored", || {
+            (database.usage().records == 2).then_some(())
+        });
+        database.rows("DROP SCHEMA backup CASCADE");
+        database.back_up();
+        let erased = node.call("POST", "/api/content/erase", &json!({"user": "ann"}));
+        assert_eq!(erased.status(), 200);
+    });
+    database.restore();
+    let names = "SELECT string_agg(user_name, ' ' ORDER BY user_name) FROM usage_record
+        WHERE user_name IN ('ann', 'bob')";
+    assert_eq!(database.rows(names), "ann bob");
+    node.start_again();
+    assert_eq!(database.rows(names), "bob");
+}
+
+#[test]
 fn a_record_that_is_sent_again_keeps_its_erasure() {
     let database = Database::start();
     let (_upstream, mut node) = node_after_backup(&database, |node| {

@@ -61,8 +61,8 @@ fn a_node_with_the_secret_and_another_database_is_refused() {
     let staging = &mut fleet.nodes[2];
     staging.write_conf(&conf);
     staging.start_again();
-    let body = serde_json::json!({"name": "shop", "value": key, "providers": [{"name": "openai"}]});
-    staging.made("virtual-keys", &body);
+    // The node has written the key to its new database, as after a restore.
+    assert_eq!(status(staging, &key), 200);
     staging.admin("POST", "/api/virtual-keys/shop/revoke");
     let own_key = new_key(staging, "test");
 
