@@ -14,10 +14,10 @@
 //! Strict limits of a cluster hold, because the old process uses only what it has announced.
 //!
 //! Without a cluster, the two processes accept connections one after the other. The old one closes its data
-//! port, stops admitting on strict limits, and writes their reservations to `reservations.json`. The new one
+//! port, stops admitting on strict limits, and writes all reservations to `reservations.json`. The new one
 //! counts these and the settled usage before it accepts. The old one keeps the file current, and removes a
 //! reservation only after the store has the request's record. So its usage may count twice for a second, but
-//! it is never missing. Eventual limits can be exceeded by the requests that the old process still runs.
+//! it is never missing. Eventual limits can be exceeded by what the old process admits on open connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileTypeExt;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Predecessor, Recorder};
-use policy::{Clock, Counter, CounterId, CounterTable, Enforcement, StrictPause};
+use policy::{Clock, Counter, CounterId, CounterTable, StrictPause};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -67,7 +67,7 @@ impl ReservationWriter {
         self.write(None);
     }
 
-    /// Ends admissions on strict limits, and publishes their reservations until none is left. Call it once the
+    /// Ends admissions on strict limits, and publishes all reservations until none is left. Call it once the
     /// data port is closed.
     pub(crate) async fn run(self) {
         sleep(LAST_ADMISSIONS).await;
@@ -80,7 +80,6 @@ impl ReservationWriter {
                 .into_iter()
                 .map(|(_, counter)| counter),
         );
-        open.retain(|counter| matches!(counter.last_limit(), Some((_, Enforcement::Strict))));
         let mut published = None;
         loop {
             let reserved = self.reserved(&open);
