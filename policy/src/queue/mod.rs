@@ -40,7 +40,7 @@ pub struct QueueTable {
     events: Vec<QueueEvent>,
 }
 
-/// What a waiting request must be told.
+/// A notification for a waiting request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueEvent {
     /// It may try again. Then it must leave, or return its turn.
@@ -130,7 +130,7 @@ impl QueueTable {
         self.contended.values().map(WaitQueue::waiting).sum()
     }
 
-    /// Returns what waiting requests must be told since the last call, in order.
+    /// Returns the notifications that have arisen since the last call, in order.
     pub fn take_events(&mut self) -> Vec<QueueEvent> {
         std::mem::take(&mut self.events)
     }

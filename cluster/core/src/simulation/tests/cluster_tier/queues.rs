@@ -1,4 +1,4 @@
-//! A cluster serves whom a single node serves: the same traffic waits in the queues of 1, 3 and 10 nodes.
+//! A cluster is as fair as a single node: the same traffic waits in the queues of 1, 3 and 10 nodes.
 
 use std::time::Duration;
 
